@@ -82,7 +82,7 @@ export class Services {
   }
 
   service(service, instances, shownNow, names, heads) {
-    const { name, problems } = service;
+    const { name } = service;
     const href = toEntry("service", this.prefix, name);
     const [more, colspan] = [instances.length - shownNow.length, heads.length - 1];
     const heading = h("th.name", { scope: "rowgroup", "data-key": "\0name" }, h("a", { href }, breakable(name)), " ", count(service));
@@ -106,7 +106,7 @@ export class Services {
           heads.includes("Check") && h("td.check", check(instance)),
           h("td.age", age(instance.since)),
         ),
-        !problems.some(({ text }) => text.includes(`${instance.container} on `)) && reasonRow(instance, colspan),
+        !instance.has_finding && reasonRow(instance, colspan),
       ]),
       (more > 0 || (this.expanded.has(name) && instances.length > SHOWN_AT_FIRST)) &&
         h(

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::fleet::Host;
 use crate::hash::fnv_1a;
 use crate::instance::{LABEL_BYTES_MAX, label};
+use crate::reason::Reason;
 use crate::record::{Record, State};
 use crate::report::Report;
 pub use crate::route::fixed::ClosedRoute;
@@ -129,8 +130,9 @@ pub struct Registrator {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Unrouted {
     pub container: String,
-    /// One line.
-    pub reason: String,
+    /// Its text is one line.
+    #[serde(flatten)]
+    pub reason: Reason,
     /// The routes that it lacks, without their options; at most [`MISSING_ROUTES_MAX`]. Empty if its labels do not tell.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub routes: Vec<Route>,
@@ -708,6 +710,43 @@ mod tests {
         for foreign in ["", "{}", r#"{"agent":"other"}"#, "\u{0}"] {
             assert_eq!(Agent::from_json(foreign.as_bytes()), None, "{foreign:?}");
         }
+    }
+
+    #[test]
+    fn a_missing_route_is_read_across_versions() {
+        use crate::reason::ReasonKind;
+
+        /// As version 0.8 declares it.
+        #[derive(Debug, PartialEq, Deserialize)]
+        struct OldUnrouted {
+            container: String,
+            reason: String,
+            #[serde(default)]
+            routes: Vec<Route>,
+        }
+        const OLD: &str =
+            r#"{"container":"wiki","reason":"a typo","routes":[{"host":"a.test","path":"/"}]}"#;
+        const NEW: &str = r#"{"container":"wiki","reason":"a typo","kind":"label","label":"muster.rout","routes":[{"host":"a.test","path":"/"}]}"#;
+        const LATER: &str = r#"{"container":"wiki","reason":"a typo","kind":"quota","limit":3}"#;
+        let read = |entry: &str| {
+            let status = format!(
+                r#"{{"agent":"registrator","version":1,"node":"n1","program":"","since":"","revision":9,"containers":1,"services":0,"instances":0,"pending":0,"unrouted":[{entry}]}}"#
+            );
+            match Agent::from_json(status.as_bytes()) {
+                Some(Agent::Registrator(mut status)) => status.unrouted.remove(0),
+                other => panic!("{entry}: {other:?}"),
+            }
+        };
+        for entry in [OLD, LATER] {
+            assert_eq!(
+                read(entry).reason,
+                Reason::new(ReasonKind::Unknown, "a typo")
+            );
+        }
+        assert_eq!(read(NEW).reason, Reason::of_label("muster.rout", "a typo"));
+        assert_eq!(serde_json::to_string(&read(NEW)).unwrap(), NEW);
+        let read_as_old = |entry: &str| serde_json::from_str::<OldUnrouted>(entry).unwrap();
+        assert_eq!(read_as_old(NEW), read_as_old(OLD));
     }
 
     #[test]

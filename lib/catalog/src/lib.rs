@@ -1,7 +1,7 @@
 //! The registry's data formats: the record, its keys and values, and the layouts. A type belongs here if writers and
 //! readers of the registry must agree on it. All functions are pure: no Docker, no store, no clock.
 //!
-//! Each module imports only from those before it: `text`, `hash`, `timestamp`, `instance`, `domain`, `change`, `route`, `certificate`, `record`, `stand_in`, `merged`, `table`, `layout`, `prometheus`, `unconfirmed`, `single`, `names`, `overrides`, `fleet`, `reach`, `grant`, `relay`, `report`, `agent`, `expected`, `usage`, `served`, `connection`, `drain`, `traffic`.
+//! Each module imports only from those before it: `text`, `reason`, `hash`, `timestamp`, `instance`, `domain`, `change`, `route`, `certificate`, `record`, `stand_in`, `merged`, `table`, `layout`, `prometheus`, `unconfirmed`, `single`, `names`, `overrides`, `fleet`, `reach`, `grant`, `relay`, `report`, `agent`, `expected`, `usage`, `served`, `connection`, `drain`, `traffic`.
 
 pub mod agent;
 pub mod certificate;
@@ -20,6 +20,7 @@ pub mod names;
 pub mod overrides;
 pub mod prometheus;
 pub mod reach;
+pub mod reason;
 pub mod record;
 pub mod relay;
 pub mod report;

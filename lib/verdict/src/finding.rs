@@ -1,6 +1,8 @@
 //! One thing that is wrong or worth knowing. Its kind and subject stay the same through an incident, while its text may change.
 //! The texts hold names that containers and workers have chosen, so a view makes them printable.
 
+use std::fmt;
+
 use catalog::agent::line;
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +22,33 @@ pub struct Finding {
     /// One word under which `muster doctor` lists it.
     #[serde(skip)]
     pub check: &'static str,
+    /// The containers that its text names as the reason.
+    #[serde(skip)]
+    pub containers: Vec<ContainerName>,
+    /// Whether it only repeats a certain [`Cause`] in the calls of its service.
+    #[serde(skip)]
+    pub is_effect: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ContainerName {
+    pub host: String,
+    pub name: String,
+}
+
+impl ContainerName {
+    pub(crate) fn new(host: &str, name: &str) -> Self {
+        Self {
+            host: host.to_owned(),
+            name: name.to_owned(),
+        }
+    }
+}
+
+impl fmt::Display for ContainerName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} on {}", line(&self.name), line(&self.host))
+    }
 }
 
 /// Each variant says what the subject is.
@@ -88,6 +117,16 @@ impl Finding {
         Self::new(kind.check(), severity, "").about(kind, line(subject))
     }
 
+    /// A finding whose text is the container, its host and `predicate`.
+    pub(crate) fn of_container(kind: Kind, (host, name): (&str, &str), predicate: &str) -> Self {
+        let container = ContainerName::new(host, name);
+        Self {
+            text: format!("{container} {predicate}"),
+            containers: vec![container],
+            ..Self::of(kind, &format!("{host}/{name}"))
+        }
+    }
+
     /// The result of a check. Its kind is the check's name.
     fn new(check: &'static str, severity: Severity, text: impl Into<String>) -> Self {
         Self {
@@ -98,6 +137,8 @@ impl Finding {
             subject: String::new(),
             severity,
             check,
+            containers: Vec::new(),
+            is_effect: false,
         }
     }
 
@@ -153,6 +194,13 @@ impl Finding {
             | Kind::File => self.subject.split_once('/').map(|(host, _)| host),
             _ => None,
         }
+    }
+
+    /// Whether its text names this container as the reason.
+    #[must_use]
+    pub fn names(&self, host: &str, name: &str) -> bool {
+        let mut containers = self.containers.iter();
+        containers.any(|container| container.host == host && container.name == name)
     }
 
     /// Whether a list of services shows it. The errors of agents and files belong to `muster agents`.

@@ -33,10 +33,11 @@ use catalog::table::Table;
 use serde::Serialize;
 
 pub use self::chain::{Call, Chain, Node};
-pub use self::finding::{Finding, Kind, Severity};
+pub use self::finding::{ContainerName, Finding, Kind, Severity};
 pub use self::graph::Graph;
 pub use self::instances::{Health, InstanceVerdict, ServiceVerdict};
 pub use self::keys::{Keys, PREFIXES};
+pub use self::protections::rejection;
 pub use self::routes::{Condition, RouteVerdict};
 use self::trace::relays::Fleet;
 pub use self::traffic::FailingRequests;

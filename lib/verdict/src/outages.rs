@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use catalog::agent::{Unrouted, WITHHELD_MAX, line};
-use catalog::record::Record;
+use catalog::agent::{Unrouted, WITHHELD_MAX, Withheld, line};
+use catalog::record::{Record, State};
 use catalog::report::{ContainerState, ENTRIES_MAX, Ending, Outage};
 
 use crate::{Condition, Finding, Keys, Kind, Severity, Verdict, word};
@@ -33,18 +33,18 @@ impl<'a> Verdict<'a> {
 
     /// What has happened to a container, and what to do.
     #[must_use]
-    pub fn describe(&self, host: &str, outage: &Outage) -> (String, String) {
-        let container = line(&outage.container);
+    pub fn describe(&self, host: &str, outage: &Outage) -> Finding {
+        let container = (host, outage.container.as_str());
+        let mut finding = Finding::of_container(Kind::Container, container, &line(&outage.reason));
+        finding.service = line(outage.services.first().map_or("", String::as_str));
+        finding.hint = self.keys.outage_hint(host, outage);
         if self.graph.engine_fault(host).is_some() {
-            return (
-                format!("the container engine on {host}, which ran {container}, does not answer"),
-                engine_hint(host),
-            );
+            let name = line(&outage.container);
+            finding.text =
+                format!("the container engine on {host}, which ran {name}, does not answer");
+            finding.hint = engine_hint(host);
         }
-        (
-            format!("{container} on {host} {}", line(&outage.reason)),
-            self.keys.outage_hint(host, outage),
-        )
+        finding
     }
 
     /// The workers and replicas that have failed, unless a route, a call or an engine has the finding.
@@ -64,20 +64,9 @@ impl<'a> Verdict<'a> {
                     .any(|call| one.services.contains(&call.service))
                 && named.insert((host, &one.container))
         });
-        let found = failed.map(|(host, one)| {
-            let (text, hint) = self.describe(host, one);
-            Finding {
-                service: one
-                    .services
-                    .first()
-                    .map(|name| line(name))
-                    .unwrap_or_default(),
-                text,
-                hint,
-                ..Finding::of(Kind::Container, &format!("{host}/{}", one.container))
-            }
-        });
-        found.collect()
+        failed
+            .map(|(host, outage)| self.describe(host, outage))
+            .collect()
     }
 
     /// Notes on containers that have listened and then exited with 0, as a server may do, but also a job. Only the latest container
@@ -89,13 +78,11 @@ impl<'a> Verdict<'a> {
             let service = outage.services.first()?;
             let is_noted = outage.ending == Ending::Finished && outage.is_suspect;
             (is_noted && known.insert(service)).then(|| {
-                let (text, hint) = self.describe(host, outage);
+                let finding = self.describe(host, outage);
                 Finding {
-                    service: line(service),
-                    text: format!("{text}, after it had listened on a port"),
-                    hint,
+                    text: format!("{}, after it had listened on a port", finding.text),
                     severity: Severity::Note,
-                    ..Finding::of(Kind::Container, &format!("{host}/{}", outage.container))
+                    ..finding
                 }
             })
         });
@@ -103,21 +90,57 @@ impl<'a> Verdict<'a> {
     }
 
     /// The running containers that lack a route, each with its finding.
-    pub(crate) fn unrouted(&self) -> impl Iterator<Item = (&Unrouted, Finding)> {
+    pub fn unrouted(&self) -> impl Iterator<Item = (&Unrouted, Finding)> {
         self.keys.writers().flat_map(|agent| {
-            agent.unrouted.iter().take(WITHHELD_MAX).map(|unrouted| {
-                let (host, name) = (&agent.node, word(&unrouted.container));
-                let finding = Finding {
-                    text: format!("{name} on {host} lacks a route: {}", line(&unrouted.reason)),
-                    hint: format!(
-                        "fix that, and create the container again if you change its labels; on {host}, `muster explain {name}` has the details; {}",
-                        dismissed_by(&format!("docker stop {name}"))
-                    ),
-                    ..Finding::of(Kind::Label, &format!("{host}/{name}"))
-                };
-                (unrouted, finding)
-            })
+            let listed = agent.unrouted.iter().take(WITHHELD_MAX);
+            listed.map(|unrouted| (unrouted, Finding::unrouted(&agent.node, unrouted)))
         })
+    }
+}
+
+impl Finding {
+    /// For a running container on `host` that lacks a route.
+    #[must_use]
+    pub fn unrouted(host: &str, unrouted: &Unrouted) -> Self {
+        let (name, reason) = (word(&unrouted.container), &unrouted.reason);
+        let fix = match &reason.label {
+            Some(label) => format!(
+                "check the label {}, and create the container again if you change it",
+                line(label)
+            ),
+            None => "fix that, and create the container again if you change its labels".to_owned(),
+        };
+        let predicate = format!("lacks a route: {}", line(&reason.text));
+        Self {
+            hint: format!(
+                "{fix}; on {host}, `muster explain {name}` has the details; {}",
+                dismissed_by(&format!("docker stop {name}"))
+            ),
+            ..Self::of_container(Kind::Label, (host, &name), &predicate)
+        }
+    }
+
+    /// For a container that the registrator on `host` keeps out of the registry.
+    #[must_use]
+    pub fn withheld(host: &str, withheld: &Withheld) -> Self {
+        let name = &withheld.container;
+        let hint = match withheld.state {
+            _ if withheld.refused => format!(
+                "fix that, and {host} writes the record by itself; for wider limits, run `muster hosts remove {host}` and join it with a new invitation"
+            ),
+            State::Starting => format!(
+                "it gets requests once the check passes; if that takes too long, see `docker logs {name}` on {host}"
+            ),
+            _ => format!(
+                "on {host}, see `docker logs {name}`; if it has a check (HEALTHCHECK or muster.check.*), compare that with what it serves, and `docker inspect {name}` has the output of a HEALTHCHECK; {}",
+                dismissed_by(&format!("docker stop {}", word(name)))
+            ),
+        };
+        let predicate = format!("gets no requests: {}", withheld.reason);
+        Self {
+            hint,
+            ..Self::of_container(Kind::Container, (host, name), &predicate)
+        }
     }
 }
 

@@ -1,11 +1,49 @@
-//! What keeps a protection in force where no instance's route does: a container that holds its protected route, and a fixed route
-//! that a proxy has closed.
+//! The routes that refuse every request for the sake of a protection: one that a container's settings close, one that a container
+//! without an instance holds, and a fixed route that a proxy has closed.
 
 use catalog::agent::{ClosedRoute, LEFT_OUT_MAX, line};
-use catalog::route::lock;
+use catalog::record::Record;
+use catalog::route::{Route, lock};
+use catalog::table::RejectedClaim;
 
 use crate::routes::RouteVerdict;
-use crate::{Finding, Kind, Severity, Verdict, word};
+use crate::services::name_of;
+use crate::{ContainerName, Finding, Kind, Severity, Verdict, listed, word};
+
+/// Names those of `records` whose settings close the route. Their correct replicas are not at fault.
+pub(crate) fn closure(route: &Route, records: &[&Record]) -> Option<Finding> {
+    let reason = route.closed_reason()?;
+    let is_cause =
+        |claimed: &Route| claimed == route || claimed.options.closed_parts.contains(route);
+    let containers: Vec<ContainerName> = records
+        .iter()
+        .filter(|record| record.routes.iter().any(is_cause))
+        .map(|record| ContainerName::new(&record.node, name_of(record)))
+        .collect();
+    let first = containers.first()?;
+    Some(Finding {
+        text: format!(
+            "the route is closed by {}: {reason}",
+            listed(containers.iter().map(ToString::to_string))
+        ),
+        hint: format!(
+            "on {}, correct that label, policy or flag; `muster registrator lint {}` there lists all",
+            line(&first.host),
+            word(&first.name)
+        ),
+        containers,
+        ..Finding::of(Kind::Route, &route.to_string())
+    })
+}
+
+/// Why a claim does not count. Names the container if its own settings close the route.
+#[must_use]
+pub fn rejection(claim: &RejectedClaim<'_>) -> String {
+    match closure(claim.route, &[claim.record]) {
+        Some(finding) if claim.route.owned_by.is_none() => finding.text,
+        _ => claim.reason.clone(),
+    }
+}
 
 impl Verdict<'_> {
     /// Whether a route has a protection. Without an instance, only its lock tells that.

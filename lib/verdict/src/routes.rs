@@ -4,7 +4,7 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-use catalog::agent::{self, CONFD_PREFIX, Unrouted, Withheld};
+use catalog::agent::{self, CONFD_PREFIX, Withheld};
 use catalog::expected;
 use catalog::record::{Record, State};
 use catalog::report::{Ending, Outage};
@@ -13,6 +13,7 @@ use catalog::table::{RejectedClaim, ServedRoute, Table, order};
 use serde::Serialize;
 
 use crate::outages::{is_crashing, is_deaf};
+use crate::protections::closure;
 use crate::trace::Trace;
 use crate::traffic::has_failing_clients;
 use crate::{Cause, Chain, Finding, Kind, Severity, Verdict};
@@ -187,7 +188,8 @@ impl<'a> Verdict<'a> {
                 .find_map(|one| one.proxy.left_out.get(&name));
             let blocked = one.reason.as_ref().filter(|_| one.up > 0 && !one.serves);
             let other = lost.map(|one| &one.reason).or(left_out).or(blocked);
-            let reason = route.closed_reason().or(other.map(String::as_str))?;
+            let closed = closure(route, &[record]).map(|finding| finding.text);
+            let reason = closed.as_ref().or(other)?;
             Some((record, format!("{route}: {reason}")))
         };
         let wanted = self.keys.records.iter().filter(|one| is_wanted(one));
@@ -207,7 +209,7 @@ impl<'a> Verdict<'a> {
                 .unrouted_for(one.route)
                 .or_else(|| self.lost_label(one))
         {
-            trace.fail::<()>("label", label.text, label.hint);
+            trace.report("label", &label, false);
         } else {
             self.follow(&mut trace, one, &self.table.routes);
         }
@@ -216,13 +218,13 @@ impl<'a> Verdict<'a> {
 
     /// The finding for a running container that has replaced one of the route's, and gets no route.
     fn lost_label(&self, route: &RouteVerdict<'a>) -> Option<Finding> {
-        let is_of_route = |(unrouted, label): &(&Unrouted, Finding)| {
-            let mut removed = route.removed.iter();
-            removed.any(|container| label.subject.split_once('/') == Some(*container))
-                || (unrouted.routes.is_empty() && label.text.contains(&route.route.host))
-        };
-        let (_, label) = self.unrouted().find(is_of_route)?;
-        Some(label)
+        let mut labels = self.unrouted().map(|(_, label)| label);
+        labels.find(|label| {
+            route
+                .removed
+                .iter()
+                .any(|(host, name)| label.names(host, name))
+        })
     }
 
     /// The finding for the running container that would get a request, if it had the route that it asks for.
@@ -344,6 +346,9 @@ impl<'a> Verdict<'a> {
                 _ => hint.to_owned(),
             },
             severity,
+            containers: trace.containers.clone(),
+            // The hint for a host is not that of the cause.
+            is_effect: trace.has_cause && kind != Kind::Host,
             ..Finding::of(kind, &subject)
         });
     }
@@ -365,15 +370,15 @@ impl<'a> Verdict<'a> {
         awaited.retain(|(_, one)| !is_served || one.state == State::Down);
         awaited.sort_by_key(|(_, one)| one.state != State::Down);
         for (node, one) in awaited.iter().take(ABSENT_STEPS_MAX) {
-            trace.withheld(node, one, is_served);
+            trace.report("container", &Finding::withheld(node, one), is_served);
         }
         for (host, outage) in one.outages.iter().take(ABSENT_STEPS_MAX) {
             let is_named = awaited
                 .iter()
                 .any(|(node, one)| node == host && one.container == outage.container);
             if !is_named && (!is_served || outage.ending == Ending::Failed) {
-                let (text, hint) = self.describe(host, outage);
-                trace.absent(text, hint, !one.has_no_sound_instance());
+                let finding = self.describe(host, outage);
+                trace.report("container", &finding, !one.has_no_sound_instance());
             }
         }
     }

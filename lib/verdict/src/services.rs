@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Cause, Evidence, Finding, Graph, Kind, listed, word};
+use super::{Cause, ContainerName, Evidence, Finding, Graph, Kind, listed, word};
 use catalog::agent::line;
 use catalog::grant::service::{Exclusion, Service};
 use catalog::merged;
@@ -240,13 +240,10 @@ impl Graph<'_> {
                 )
             };
             let service = line(service);
-            let text = format!(
-                "{} on {} is a second copy of {service}{effect}",
-                line(container),
-                place.host
-            );
+            let copy = ContainerName::new(&place.host, container);
             Some(Finding {
-                text,
+                text: format!("{copy} is a second copy of {service}{effect}"),
+                containers: vec![copy],
                 hint,
                 ..Finding::of_service(Kind::Single, &service)
             })

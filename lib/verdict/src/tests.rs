@@ -305,3 +305,48 @@ fn a_copy_that_may_get_connections_is_not_said_to_get_none() {
         );
     }
 }
+
+#[test]
+fn a_held_route_is_blamed_on_a_container_by_its_routes_and_not_by_its_text() {
+    let text = "muster.route is a URL; write myshop.test";
+    let routes = |host: &str| json!([{"host": host, "path": "/"}]);
+    for (unrouted, is_blamed) in [
+        // As version 0.8 writes them.
+        (json!({"container": "new", "reason": text}), false),
+        (
+            json!({"container": "new", "reason": text, "routes": routes("shop.test")}),
+            true,
+        ),
+        (
+            json!({"container": "new", "reason": text, "kind": "label", "label": "muster.route", "routes": routes("myshop.test")}),
+            false,
+        ),
+        (
+            json!({"container": "new", "reason": "a typo", "kind": "label", "label": "muster.rout", "routes": routes("shop.test")}),
+            true,
+        ),
+    ] {
+        let (key, mut value) = status("h1", &json!({}));
+        value["unrouted"] = json!([unrouted]);
+        let lock = (
+            "/muster/routes/services/shop.test/".to_owned(),
+            json!({"service": "old"}),
+        );
+        let keys = shop([(key, value), lock]);
+        let verdict = crate::judge(&keys);
+        let trace = verdict.trace(&verdict.routes["shop.test/"]).text;
+        assert_eq!(
+            trace.contains("new on h1 lacks a route"),
+            is_blamed,
+            "{unrouted}: {trace}"
+        );
+        let (_, finding) = verdict.unrouted().next().unwrap();
+        assert!(finding.text.ends_with(unrouted["reason"].as_str().unwrap()));
+        let fix = unrouted["label"]
+            .as_str()
+            .map_or("fix that,".to_owned(), |label| {
+                format!("check the label {label},")
+            });
+        assert!(finding.hint.starts_with(&fix), "{}", finding.hint);
+    }
+}

@@ -13,9 +13,8 @@ use std::net::SocketAddr;
 
 use serde::Serialize;
 
-use crate::outages::dismissed_by;
-use crate::{Health, Keys, Verdict, word};
-use catalog::agent::Withheld;
+use crate::protections::{closure, rejection};
+use crate::{ContainerName, Finding, Health, Keys, Verdict, word};
 use catalog::overrides::Target;
 use catalog::record::{Record, State};
 use catalog::route::{HASH_KINDS, Route, RouteError, lock};
@@ -68,6 +67,10 @@ pub struct Trace {
     pub text: String,
     pub steps: Vec<Step>,
     pub has_failed: bool,
+    /// The containers that the first failed step names.
+    pub(crate) containers: Vec<ContainerName>,
+    /// Whether a failing call explains the failure, and stands first.
+    pub(crate) has_cause: bool,
     /// The status of the last response.
     pub status: Option<u16>,
     /// Whether the last front end limits the route to networks that leave out loopback.
@@ -144,23 +147,15 @@ impl Trace {
         }
     }
 
-    /// Reports a container that the registrator on `node` keeps out of the registry.
-    pub fn withheld(&mut self, node: &str, one: &Withheld, is_served: bool) {
-        let name = &one.container;
-        let hint = match one.state {
-            _ if one.refused => format!(
-                "fix that, and {node} writes the record by itself; for wider limits, run `muster hosts remove {node}` and join it with a new invitation"
-            ),
-            State::Starting => format!(
-                "it gets requests once the check passes; if that takes too long, see `docker logs {name}` on {node}"
-            ),
-            _ => format!(
-                "on {node}, see `docker logs {name}`; if it has a check (HEALTHCHECK or muster.check.*), compare that with what it serves, and `docker inspect {name}` has the output of a HEALTHCHECK; {}",
-                dismissed_by(&format!("docker stop {}", word(name)))
-            ),
-        };
-        let text = format!("{name} on {node} gets no requests: {}", one.reason);
-        self.absent(text, hint, is_served);
+    /// Reports a finding on containers. While others serve the address, it is only a note.
+    pub fn report(&mut self, step: &str, finding: &Finding, is_served: bool) {
+        if is_served {
+            return self.warn(step, &finding.text);
+        }
+        if !self.has_failed {
+            self.containers.clone_from(&finding.containers);
+        }
+        self.fail::<()>(step, &finding.text, &finding.hint);
     }
 
     /// Finds the route that matches a request, restricted to `service` if given.
@@ -217,13 +212,11 @@ impl Trace {
             },
         );
         self.pass("owner", format!("service {}", served.service));
-        for one in refused {
+        for claim in refused {
+            let (service, reason) = (&claim.record.name, rejection(claim));
             self.warn(
                 "owner",
-                format!(
-                    "the claim of service {} does not count: {}",
-                    one.record.name, one.reason
-                ),
+                format!("the claim of service {service} does not count: {reason}"),
             );
         }
         self.options(
@@ -280,9 +273,9 @@ impl Trace {
             );
             self.note("priority", text);
         }
-        if let Some(reason) = served.route.closed_reason() {
-            let hint = "correct that label, policy or flag; `muster registrator lint CONTAINER` on its host lists all";
-            return self.fail("auth", format!("the route is closed: {reason}"), hint);
+        if let Some(finding) = closure(served.route, &served.instances) {
+            self.report("auth", &finding, false);
+            return None;
         }
         let allowlist = options.access.allowlist();
         if !allowlist.is_empty() {

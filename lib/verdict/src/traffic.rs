@@ -6,7 +6,7 @@ use catalog::stand_in;
 use catalog::traffic::{Instance, InstanceSummary, RouteSummary};
 
 use crate::outages::dismissed_by;
-use crate::{Cause, Condition, Finding, Kind, RouteVerdict, Severity, Verdict, word};
+use crate::{Cause, Condition, Evidence, Finding, Kind, RouteVerdict, Severity, Verdict, word};
 
 /// The requests of one route to one instance, or those that reach none.
 #[derive(Debug)]
@@ -40,6 +40,7 @@ impl Verdict<'_> {
                 continue;
             }
             let cause = route.as_ref().and_then(|route| route.cause.as_ref());
+            let is_effect = cause.is_some_and(|cause| cause.evidence != Evidence::Possible);
             let cause = cause.map(Cause::sentence);
             let is_down = route
                 .as_ref()
@@ -52,6 +53,7 @@ impl Verdict<'_> {
                     hint: cause
                         .clone()
                         .unwrap_or_else(|| hint(&traffic.route, instance)),
+                    is_effect,
                     ..Finding::of(Kind::Traffic, &traffic.route)
                 };
                 if !is_down {

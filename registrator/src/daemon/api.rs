@@ -155,7 +155,7 @@ mod tests {
     fn readiness_reports_the_unmet_condition() {
         let up = Link {
             up: true,
-            detail: String::new(),
+            ..Link::default()
         };
         let mut status = Status::default();
         let code = |status: &Status, path| get(path, status).status().as_u16();

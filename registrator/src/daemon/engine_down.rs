@@ -14,11 +14,8 @@ pub(super) fn report_engine_down(publish: &watch::Sender<Status>, reason: String
             status.engine.detail.clone_from(&reason);
             "waiting for the engine to report this node's name"
                 .clone_into(&mut status.store.detail);
-            status.faults = vec![Fault {
-                subject: "engine".to_owned(),
-                text: reason,
-                hint: None,
-            }];
+            (status.engine.has_failed, status.store.has_failed) = (true, true);
+            status.faults = vec![Fault::new("engine", reason, None)];
         }
         new
     });

@@ -77,6 +77,8 @@ pub struct Agent {
     containers: BTreeMap<Arc<str>, Box<Tracked>>,
     /// Why there is no event stream; `None` while there is one.
     engine_down: Option<String>,
+    /// Whether the engine has ever been found unreachable.
+    has_engine_failed: bool,
     /// Monotonic time at which the last stream ended; `None` while a stream is open, and before the first.
     gap_since_ms: Option<u64>,
     /// The engine's time of the latest event so far; 0 before the first.
@@ -97,8 +99,8 @@ pub struct Agent {
     inspections_in_flight: usize,
     /// The lease, while it is held.
     lease: Option<i64>,
-    /// Why the store is unavailable; meaningful while `lease` is `None`.
-    store_down: String,
+    /// Why the store is unavailable; meaningful while `lease` is `None`. `None` until an attempt has failed.
+    store_down: Option<String>,
     /// Whether the last session failed because another agent has this node.
     standby: bool,
     /// The data that this user may not read from the registry, with the error.
@@ -158,6 +160,7 @@ impl Agent {
             settings,
             containers: BTreeMap::new(),
             engine_down: Some(Link::UNTRIED.to_owned()),
+            has_engine_failed: false,
             gap_since_ms: None,
             last_event_nanos: 0,
             replay_due: false,
@@ -169,7 +172,7 @@ impl Agent {
             to_inspect: VecDeque::new(),
             inspections_in_flight: 0,
             lease: None,
-            store_down: Link::UNTRIED.to_owned(),
+            store_down: None,
             standby: false,
             denied: BTreeMap::new(),
             overrides_loaded: false,
@@ -345,7 +348,7 @@ impl Agent {
             self.gap_since_ms = Some(now.mono_ms);
             self.expectations.engine_ended();
         }
-        self.engine_down = Some(reason);
+        (self.engine_down, self.has_engine_failed) = (Some(reason), true);
     }
 
     fn list(&mut self, full: bool, effects: &mut Vec<Effect>) {

@@ -208,6 +208,9 @@ impl Status {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Link {
     pub up: bool,
+    /// Whether it is down after an attempt to connect, and not only before the first.
+    #[serde(skip)]
+    pub has_failed: bool,
     /// A description of the connection, or the error.
     pub detail: String,
 }
@@ -215,12 +218,6 @@ pub struct Link {
 impl Link {
     /// The detail before the first attempt has ended.
     pub(crate) const UNTRIED: &str = "not connected yet";
-
-    /// Whether an attempt to connect has failed.
-    #[must_use]
-    pub fn has_failed(&self) -> bool {
-        !self.up && !["", Self::UNTRIED].contains(&self.detail.as_str())
-    }
 
     /// Merges two links. If only one is down, its detail wins.
     fn merge(self, other: Self) -> Self {
@@ -232,6 +229,7 @@ impl Link {
         };
         Self {
             up: self.up && other.up,
+            has_failed: self.has_failed || other.has_failed,
             detail,
         }
     }
@@ -274,6 +272,20 @@ pub struct Fault {
     pub text: String,
     /// How to fix it.
     pub hint: Option<String>,
+    /// Whether it is about the settings for which its container is among [`Status::unrouted`].
+    #[serde(skip)]
+    pub costs_route: bool,
+}
+
+impl Fault {
+    pub fn new(subject: &str, text: impl Into<String>, hint: Option<&str>) -> Self {
+        Self {
+            subject: subject.to_owned(),
+            text: text.into(),
+            hint: hint.map(str::to_owned),
+            costs_route: false,
+        }
+    }
 }
 
 /// Counters since the agent started.
@@ -337,10 +349,12 @@ mod tests {
             node: node.to_owned(),
             engine: Link {
                 up,
+                has_failed: !up,
                 detail: format!("engine of {node}"),
             },
             store: Link {
                 up: true,
+                has_failed: false,
                 detail: "the store".to_owned(),
             },
             synced: true,

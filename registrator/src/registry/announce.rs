@@ -157,11 +157,7 @@ mod tests {
             addresses: vec!["10.0.0.5".parse().unwrap()],
             containers: 3,
             pending: 1,
-            faults: vec![Fault {
-                subject: "web".into(),
-                text: "no address\nat all".into(),
-                hint: None,
-            }],
+            faults: vec![Fault::new("web", "no address\nat all", None)],
             ..Status::default()
         };
         let actual = status_value(registrator(&status, "2026-11-20T04:48:44.123Z", 9));

@@ -813,6 +813,7 @@ fn a_container_that_lacks_its_route_has_a_reason_unless_it_is_excluded() {
             container.network_mode = NetworkMode::None;
         }
         let found = evaluate(&container, &rules, State::Up, "now").unrouted;
+        let found = found.map(|reason| reason.text);
         match (&found, expected) {
             (Some(found), Some(part)) => assert!(found.contains(part), "{labels}: {found}"),
             _ => assert_eq!(found.as_deref(), expected, "{labels}"),
@@ -822,6 +823,42 @@ fn a_container_that_lacks_its_route_has_a_reason_unless_it_is_excluded() {
             evaluate(&container, &rules, State::Up, "now").unrouted,
             None
         );
+    }
+}
+
+#[test]
+fn a_missing_route_has_its_kind_its_label_and_its_address() {
+    use catalog::reason::ReasonKind::{Label, OtherProxy, Skipped};
+    let mut rules = Rules::new("h1", vec![Layout::new(Kind::Native, "s")]);
+    rules.internal = true;
+    rules.context.labels = LabelKinds::default();
+    for (label, value, has_port, kind) in [
+        ("muster.rout", "a.test", true, Label),
+        ("muster.route", "https://a.test/", true, Label),
+        ("muster.route", "'a.test'", true, Label),
+        ("muster.route", "a.test:8080", true, Label),
+        ("muster.route", "a.test", false, Skipped),
+        ("caddy", "a.test", true, OtherProxy),
+    ] {
+        let mut container = crate::decide::agent::tests::web("a", 0);
+        container.labels = [(label.into(), value.into())].into();
+        if kind == OtherProxy {
+            let directive = ("caddy.reverse_proxy".into(), "{{upstreams 80}}".into());
+            container.labels.extend([directive]);
+        }
+        if !has_port {
+            (container.exposed, container.published) = Default::default();
+        }
+        let evaluation = evaluate(&container, &rules, State::Up, "now");
+        let reason = evaluation.unrouted.expect(value);
+        let expected = (kind, (kind == Label).then_some(label));
+        assert_eq!((reason.kind, reason.label.as_deref()), expected, "{value}");
+        let missing: Vec<String> = evaluation
+            .missing_routes
+            .iter()
+            .map(ToString::to_string)
+            .collect();
+        assert_eq!(missing, ["a.test"], "{value}");
     }
 }
 

@@ -28,6 +28,7 @@ mod unnamed;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use catalog::reason::Reason;
 use catalog::record::Proto;
 use catalog::route::{Access, Options, Route, RouteError, covers};
 use syntax::secret::hide_credentials;
@@ -107,7 +108,7 @@ pub struct Claims {
     /// Whether routes beyond [`ROUTES_MAX`] were left out.
     is_over_limit: bool,
     /// The first of the `faults` that costs a route.
-    pub rejection: Option<String>,
+    pub rejection: Option<Reason>,
 }
 
 /// A route and the port that it is for.
@@ -442,7 +443,8 @@ impl Claims {
         let (label, reason) = (without_value(label), hide_credentials(&reason.to_string()));
         if label.starts_with(crate::rules::scheme::PREFIX) {
             let text = format!("label {label}: {reason}");
-            self.rejection.get_or_insert_with(|| text.clone());
+            self.rejection
+                .get_or_insert_with(|| Reason::of_label(&label, &text));
             self.faults.push(text);
         } else {
             self.unsupported

@@ -6,6 +6,7 @@ pub(crate) mod spelling;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use catalog::reason::Reason;
 use syntax::spelling::nearest;
 
 use crate::rules::container::Port;
@@ -30,7 +31,7 @@ pub struct Scheme {
     /// The first invalid label that may be meant to keep clients out, with the reason. It closes the container's routes.
     pub closing_label: Option<(String, String)>,
     /// The first of those about a label that looks like one for a route, such as `muster.rout`.
-    pub route_fault: Option<String>,
+    pub route_fault: Option<Reason>,
     all: PortOptions,
     /// By name of the port.
     ports: BTreeMap<String, PortOptions>,
@@ -111,7 +112,9 @@ impl Scheme {
             let fault = format!("label {label}: {reason}");
             let is_route = |part| nearest(part, ["route"].into_iter()).is_some();
             if key.split('.').any(is_route) {
-                scheme.route_fault.get_or_insert_with(|| fault.clone());
+                scheme
+                    .route_fault
+                    .get_or_insert_with(|| Reason::of_label(&label, &fault));
             }
             if key == "enable" || reason.starts_with(spelling::UNKNOWN) {
                 scheme.closing_label.get_or_insert((label, reason));

@@ -223,6 +223,40 @@ fn lists_agree(browser: &Browser, doctor: &mut Doctor<'_>) {
     }
 }
 
+/// The commands and the status display print doctor's findings on labels, which name the container and its host.
+fn commands_agree(doctor: &Doctor<'_>) {
+    for (subject, host, container) in [
+        ("closed.test", "closed.test", "shop-closed-1 on h1"),
+        ("h1/shop-blog-1", "blog.test", "shop-blog-1 on h1"),
+    ] {
+        let (_, finding) = doctor
+            .findings
+            .iter()
+            .find(|finding| finding.0 == subject)
+            .unwrap();
+        assert!(finding.contains(container), "{finding}");
+        let finding = finding.trim_start_matches("closed.test is not served: ");
+        let has_finding = |view: &str| {
+            let words = view
+                .split_whitespace()
+                .filter(|word| !["hint", "hint:"].contains(word));
+            plain(&words.collect::<Vec<_>>().join(" ")).contains(finding)
+        };
+        for line in [
+            "routes".to_owned(),
+            "services".to_owned(),
+            format!("explain {host} {}", doctor.engine),
+        ] {
+            let printed = run(doctor.node, &line).unwrap_or_else(|printed| printed);
+            assert!(has_finding(&printed), "{line} lacks {finding}:\n{printed}");
+        }
+        wait::until("the status display", wait::LONG, || {
+            let display = doctor.node.process.as_ref().unwrap().lines().join("\n");
+            has_finding(&display).then_some(()).ok_or(display)
+        });
+    }
+}
+
 /// The page of each route and service begins with the cause and the fix.
 fn pages_agree(browser: &Browser, doctor: &mut Doctor<'_>) {
     browser.resize(LARGE_PHONE);
@@ -361,6 +395,7 @@ fn every_view_agrees_with_doctor_on_ten_broken_states() {
     let explained = run(&node, &format!("explain port.test {}", doctor.engine)).unwrap_err();
     assert!(explained.contains(ROUTED[0].4), "{explained}");
     await_text(&node, "agents", "(the value of /shop/port)");
+    commands_agree(&doctor);
 
     a_protected_path_stays_listed(&browser, &engine, server.port);
     a_lost_connection_is_seen_anywhere(&browser);

@@ -509,7 +509,7 @@ async fn first_registration(
     let is_cut_off = |status: &RegistratorStatus| {
         [&status.engine, &status.store]
             .iter()
-            .any(|connection| connection.has_failed())
+            .any(|connection| connection.has_failed)
     };
     tokio::select! {
         // All arms only observe.

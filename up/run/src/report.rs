@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
-use catalog::agent::line;
 use catalog::route::Tls;
 use catalog::text::plural;
 use confd::decide::agent::Phase;
@@ -207,24 +206,17 @@ pub(crate) fn add_registrator(board: &mut StatusBoard, status: &RegistratorStatu
                 "check that `docker info` works here, or set the engine's address with --docker-host".to_owned(),
             ),));
     }
-    board.problems.extend(status.faults.iter().map(|fault| {
+    let faults = status.faults.iter().filter(|fault| !fault.costs_route);
+    board.problems.extend(faults.map(|fault| {
         problem(
             format!("{}: {}", fault.subject, fault.text),
             fault.hint.clone(),
         )
     }));
-    for unrouted in &status.unrouted {
-        let (container, reason) = (&unrouted.container, &unrouted.reason);
-        let mut faults = status
-            .faults
-            .iter()
-            .filter(|fault| fault.subject == *container);
-        if !faults.any(|fault| reason.contains(&line(&fault.text))) {
-            board
-                .problems
-                .push(problem(format!("{container}: {reason}"), None));
-        }
-    }
+    let unrouted = status.unrouted.iter();
+    board
+        .problems
+        .extend(unrouted.map(|unrouted| Finding::unrouted(&status.node, unrouted)));
 }
 
 pub(crate) fn add_dns(board: &mut StatusBoard, status: &dns::Status) {
@@ -361,27 +353,31 @@ mod tests {
 
     #[test]
     fn the_cause_of_a_missing_route_is_shown_once() {
+        use registrator::decide::status::Fault;
         let mut status = RegistratorStatus::default();
         status.engine.up = true;
-        status
-            .unrouted
-            .extend(["typo", "apart"].map(|name| catalog::agent::Unrouted {
-                container: name.into(),
-                reason: "a bad label (it asks for a.test)".into(),
-                routes: Vec::new(),
-            }));
-        for (subject, text) in [("typo", "a bad label"), ("apart", "a conflict")] {
-            status.faults.push(registrator::decide::status::Fault {
-                subject: subject.into(),
-                text: text.into(),
-                hint: None,
-            });
-        }
+        status.node = "h1".into();
+        status.unrouted.push(catalog::agent::Unrouted {
+            container: "typo".into(),
+            reason: catalog::reason::Reason::of_label("muster.rout", "a bad label"),
+            routes: Vec::new(),
+        });
+        status.faults.push(Fault {
+            costs_route: true,
+            ..Fault::new("typo", "the same in other words", None)
+        });
+        status.faults.push(Fault::new("typo", "a conflict", None));
         let mut board = StatusBoard::default();
         add_registrator(&mut board, &status);
-        let messages = Vec::from_iter(board.problems.iter().map(|one| &*one.text));
-        let reason = "apart: a bad label (it asks for a.test)";
-        assert_eq!(messages, ["typo: a bad label", "apart: a conflict", reason]);
+        let messages: Vec<&str> = board
+            .problems
+            .iter()
+            .map(|problem| &*problem.text)
+            .collect();
+        assert_eq!(
+            messages,
+            ["typo: a conflict", "typo on h1 lacks a route: a bad label"]
+        );
     }
 
     #[test]

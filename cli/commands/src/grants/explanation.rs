@@ -110,15 +110,13 @@ impl Survey {
                 || (cause.evidence == Evidence::Broken && absence.is_some());
             all.push((fails, Finding::from(cause)));
         }
-        let is_absence =
-            |one: &Finding| absence.as_ref().is_some_and(|cause| cause.text == one.text);
+        let absence = absence.map(Finding::from);
         let calls = graph
             .broken_calls()
             .into_iter()
-            .filter(|one| !is_absence(one));
+            .filter(|call| absence.as_ref() != Some(call));
         let own = Vec::from_iter(calls.chain(graph.second_copies())).into_iter();
         let own = absence
-            .map(Finding::from)
             .into_iter()
             .chain(own.filter(|one| asked.leads_to(&one.service)));
         all.extend(own.map(|one| (true, one)));

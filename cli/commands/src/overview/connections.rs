@@ -81,8 +81,8 @@ impl Figures {
                 format!("  hint: {}", one.hint),
             ]
         });
-        let is_new = |one: &&Finding| self.causes.values().all(|cause| cause.text != one.text);
-        let findings = self.findings.iter().filter(is_new);
+        let shown: BTreeSet<Finding> = self.causes.values().cloned().map(Finding::from).collect();
+        let findings = self.findings.difference(&shown);
         let findings = findings.flat_map(|one| [one.text.clone(), format!("  hint: {}", one.hint)]);
         let mut parts = vec![text(causes.chain(findings))];
         let explained = self

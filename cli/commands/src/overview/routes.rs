@@ -10,7 +10,7 @@ use catalog::table::Table;
 use catalog::traffic::Summary;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use verdict::{Condition, Keys, Kind, RouteVerdict, Verdict, judge};
+use verdict::{Condition, Finding, Keys, Kind, RouteVerdict, Verdict, judge};
 
 use super::table::{Cell, Style, Tone, printable, render_table};
 use super::view::{Filtered, Rows, View};
@@ -116,23 +116,13 @@ impl Routes {
         }
     }
 
-    /// The table below the routes; empty if no selected container lacks a route.
-    fn unrouted_table(&self, keys: &Keys, style: Style) -> String {
-        let all = keys
-            .writers()
-            .flat_map(|agent| agent.unrouted.iter().map(|one| (&agent.node, one)));
-        let cells: Vec<Vec<Cell>> = all
-            .filter(|(_, one)| self.is_selected(&one.reason, &one.container))
-            .map(|(node, one)| {
-                let reason = Cell::new(&one.reason, Tone::Bad);
-                vec![one.container.as_str().into(), node.as_str().into(), reason]
-            })
-            .collect();
-        if cells.is_empty() {
-            return String::new();
+    /// The lines below the routes; empty if no selected container lacks a route.
+    fn unrouted_lines(&self, verdict: &Verdict<'_>) -> String {
+        let lines = self.lines(verdict.unrouted().map(|(_, finding)| finding));
+        if lines.is_empty() {
+            return lines;
         }
-        let table = render_table(&["CONTAINER", "HOST", "REASON"], &cells, style);
-        format!("\ncontainers with a missing route:\n{table}")
+        format!("\ncontainers with a missing route:{lines}")
     }
 
     /// The lines below the routes that say which clients get the selected private names.
@@ -173,13 +163,20 @@ impl Routes {
         lines.collect()
     }
 
-    /// The lines below the routes about held protected routes and closed fixed routes.
+    /// The lines below the routes about closed routes and held protected ones.
     fn protection_lines(&self, verdict: &Verdict<'_>) -> String {
-        let holds = verdict
-            .routes
-            .values()
-            .filter_map(|route| verdict.hold(route));
-        let all = holds.chain(verdict.closed_routes().map(|(_, finding)| finding));
+        let routes = verdict.routes.values();
+        let closed = routes
+            .clone()
+            .filter(|route| route.route.closed_reason().is_some());
+        let closed = closed.filter_map(|route| route.finding.clone());
+        let holds = routes.filter_map(|route| verdict.hold(route));
+        let fixed = verdict.closed_routes().map(|(_, finding)| finding);
+        self.lines(closed.chain(holds).chain(fixed))
+    }
+
+    /// The selected findings, each with its hint.
+    fn lines(&self, all: impl Iterator<Item = Finding>) -> String {
         all.filter(|finding| self.is_selected(&finding.text, &finding.service))
             .map(|finding| {
                 format!(
@@ -225,12 +222,14 @@ fn listed<'a>(verdict: &'a Verdict<'a>) -> impl Iterator<Item = &'a RouteVerdict
 /// The withheld claims for which the service has no registered instance.
 fn withheld<'a>(
     verdict: &'a Verdict<'a>,
-) -> impl Iterator<Item = (&'a RouteVerdict<'a>, &'a Withheld)> {
-    let all = verdict
-        .routes
-        .values()
-        .flat_map(|route| route.withheld.iter().map(move |(_, one)| (route, *one)));
-    all.filter(|(route, one)| route.instances().is_empty() || route.service != one.service)
+) -> impl Iterator<Item = (&'a RouteVerdict<'a>, &'a str, &'a Withheld)> {
+    let all = verdict.routes.values().flat_map(|route| {
+        route
+            .withheld
+            .iter()
+            .map(move |&(host, instance)| (route, host, instance))
+    });
+    all.filter(|(route, _, one)| route.instances().is_empty() || route.service != one.service)
 }
 
 /// The front ends that reject the route, each with the reason.
@@ -376,7 +375,10 @@ impl View for Routes {
             (name, one.service, cells(one, &keys, &all))
         });
         let refused = table.rejected.iter().map(|refused| {
-            let reason = Cell::new(&format!("does not count: {}", refused.reason), Tone::Warn);
+            let reason = Cell::new(
+                &format!("does not count: {}", verdict::rejection(refused)),
+                Tone::Warn,
+            );
             (
                 refused.route.to_string(),
                 refused.record.name.as_str(),
@@ -386,13 +388,13 @@ impl View for Routes {
                 ],
             )
         });
-        let withheld = withheld(&verdict).map(|(judged, one)| {
+        let withheld = withheld(&verdict).map(|(judged, host, one)| {
             let route = judged.route;
             let tone = match one.state {
                 State::Down => Tone::Bad,
                 _ => Tone::Warn,
             };
-            let reason = format!("not served: {}: {}", one.container, one.reason);
+            let reason = format!("not served: {}", Finding::withheld(host, one).text);
             let cells = [
                 Cell::new(&format!("1 {}", one.state), tone),
                 Cell::new(&reason, tone),
@@ -423,7 +425,7 @@ impl View for Routes {
             routes,
             self.protection_lines(&verdict),
             self.internal_lines(table, &all),
-            self.unrouted_table(&keys, style),
+            self.unrouted_lines(&verdict),
         ]
         .concat()
     }
@@ -501,7 +503,7 @@ impl View for Routes {
                 "instances": [{"instance": refused.record.instance, "state": refused.record.state}]});
             (refused.route.to_string(), refused.record.name.as_str(), value)
         });
-        let withheld = withheld(&verdict).map(|(judged, one)| {
+        let withheld = withheld(&verdict).map(|(judged, _, one)| {
             let route = judged.route;
             let value = json!({"host": route.host, "path": route.path, "exact": route.exact, "service": one.service,
                 "ready": false, "why": one.reason, "withheld": true, "container": one.container, "instances": [],
@@ -632,9 +634,10 @@ shop.site      thief    1 up              does not count: service web had it bef
         let row = view(&[]).read(&key, status.as_bytes(), 1).unwrap();
         rows.insert(key.clone().into_bytes(), row);
         let page = |texts: &[&str]| view(texts).page(&rows, 0, Style::default());
-        let end = "CONTAINER  HOST  REASON\napart      n1    it has no network\n";
-        assert!(page(&[]).ends_with(end), "{}", page(&[]));
-        assert!(page(&["apart"]).ends_with(end));
+        let lines =
+            "a missing route:\napart on n1 lacks a route: it has no network\n  hint: fix that";
+        assert!(page(&[]).contains(lines), "{}", page(&[]));
+        assert!(page(&["apart"]).contains(lines));
         assert!(!page(&["wiki"]).contains("apart"));
         let json = Routes {
             lists_unrouted: false,
@@ -660,7 +663,9 @@ shop.site      thief    1 up              does not count: service web had it bef
                 .page(&rows, 0, Style::default())
                 .lines()
                 .nth(1),
-            Some("ill.site  ill      1 down     not served: ill-1: its health check fails")
+            Some(
+                "ill.site  ill      1 down     not served: ill-1 on n1 gets no requests: its health check fails"
+            )
         );
         let list = view(&["ill"]).list(&rows, 0);
         assert_eq!(

@@ -131,10 +131,16 @@ fn by_host<'a>(verdict: &'a Verdict<'_>) -> Vec<(&'a str, &'a Finding)> {
         else {
             continue;
         };
-        let instances = verdict.instances_of(route).into_iter();
-        let causing = instances
-            .filter(|instance| !instance.takes_traffic() || route.route.options.access.is_closed());
-        let hosts: BTreeSet<&str> = causing.map(|instance| instance.host).collect();
+        let hosts: BTreeSet<&str> = if route.route.closed_reason().is_some() {
+            let containers = finding.containers.iter();
+            containers
+                .map(|container| container.host.as_str())
+                .collect()
+        } else {
+            let instances = verdict.instances_of(route).into_iter();
+            let idle = instances.filter(|instance| !instance.takes_traffic());
+            idle.map(|instance| instance.host).collect()
+        };
         all.extend(hosts.into_iter().map(|host| (host, finding)));
     }
     for requests in &verdict.failing_requests {

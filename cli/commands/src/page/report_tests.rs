@@ -487,3 +487,36 @@ fn a_change_that_no_agent_has_checked_yet_counts_no_agents() {
         json!(["in progress, waiting for the agents", "/a"])
     );
 }
+
+#[test]
+fn a_closed_route_names_its_container_and_is_listed_only_under_that_host() {
+    let mut closed = route("a.test");
+    let reason = "muster.route.alow: did you mean allow?";
+    closed["options"] = json!({"auth": {"users": {}, "reason": reason}});
+    let mut mistyped = record("wiki", 2, "up", &closed);
+    mistyped.1["node"] = "n2".into();
+    let pairs = [
+        record("wiki", 1, "up", &route("a.test")),
+        mistyped,
+        front_end(json!({})),
+    ];
+    let report = ask(&pairs, "a.test/", &[]).unwrap();
+    let problems = &report["route"]["problems"];
+    assert_eq!(
+        lines(problems, &["text", "hint"]),
+        [
+            "a.test is not served: the route is closed by wiki-2 on n2: muster.route.alow: did you mean allow? \
+          on n2, correct that label, policy or flag; `muster registrator lint wiki-2` there lists all"
+        ]
+    );
+    assert_eq!(
+        lines(&report["hosts"], &["name", "problems"]),
+        [format!("n2 {problems}"), "n1 []".to_owned()]
+    );
+    let service = &report["services"]["rows"][0];
+    assert_eq!(&service["problems"], problems);
+    assert_eq!(
+        lines(&service["instances"], &["container", "has_finding"]),
+        ["wiki-1 false", "wiki-2 true"]
+    );
+}

@@ -131,17 +131,12 @@ impl<'a> Routes<'a> {
             .iter()
             .map(|cause| Problem::new(Tone::Bad, &cause.text, &cause.hint))
             .collect();
-        let repeats = |finding: &&Finding| {
-            certain
-                .iter()
-                .any(|cause| finding.hint == cause.hint || finding.hint.contains(&cause.text))
-        };
         // The section on traffic has the errors that have ended.
         let is_current = |finding: &&Finding| finding.is_warning() || finding.kind != Kind::Traffic;
         let findings = self.findings_of(route).into_iter().filter(is_current);
         all.extend(
             findings
-                .filter(|finding| !repeats(finding))
+                .filter(|finding| !finding.is_effect)
                 .map(Problem::from),
         );
         if all.is_empty() && tone != Tone::Good {

@@ -59,7 +59,12 @@ pub(super) fn services(
         (!service.has_failed, rank)
     });
     let rows = sorted.into_iter().map(|(name, service)| {
-        let instances: Vec<Value> = service.instances.iter().map(|one| instance(one, registry)).collect();
+        let row = |shown: &InstanceVerdict<'_>| {
+            let mut value = instance(shown, registry);
+            value["has_finding"] = service.findings.iter().any(|finding| finding.names(shown.host, shown.container)).into();
+            value
+        };
+        let instances: Vec<Value> = service.instances.iter().map(row).collect();
         json!({"name": name, "state": service.health.to_string(), "tone": tone(service.health, service.has_failed),
             "up": service.up, "instances": instances, "problems": Problem::all(&service.findings)})
     });

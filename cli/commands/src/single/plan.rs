@@ -257,7 +257,7 @@ impl Move {
         let mut unrouted = agents.flat_map(|one| &one.unrouted);
         if let Some(one) = unrouted.find(|one| containers.contains(&&one.container)) {
             return Err(failure(
-                &format!("the copy in {} lacks a route: {}", self.place, one.reason),
+                &verdict::Finding::unrouted(host, one).text,
                 "the service has moved, and gets the route once that is corrected",
             ));
         }

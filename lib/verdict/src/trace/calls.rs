@@ -17,7 +17,6 @@ impl Trace {
         self.text.clear();
         let mut failed = steps.iter().filter(|step| step.verdict == Mark::Failed);
         let has_effect = failed.any(|step| EFFECTS.contains(&&*step.name));
-        let mut has_cause = false;
         for cause in &chain.causes {
             let path = chain.path(&cause.service);
             let is_first = self.steps.is_empty();
@@ -26,7 +25,8 @@ impl Trace {
                 Evidence::Possible => self.warn("cause", format!("perhaps: {}", cause.text)),
                 _ if has_effect => {
                     self.line(Mark::Failed, "cause", &cause.text);
-                    (self.has_failed, has_cause) = (true, true);
+                    (self.has_failed, self.has_cause) = (true, true);
+                    self.containers.clear();
                 }
                 _ => self.warn("cause", &cause.text),
             }
@@ -46,7 +46,7 @@ impl Trace {
         for step in steps {
             let is_effect = step.verdict == Mark::Failed && explained.contains(&&*step.name);
             // Its hint would blame the route's own container.
-            if !(std::mem::replace(&mut follows_effect, is_effect) && has_cause) {
+            if !(std::mem::replace(&mut follows_effect, is_effect) && self.has_cause) {
                 self.line(step.verdict, &step.name, step.text);
             }
         }

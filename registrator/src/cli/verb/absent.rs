@@ -3,12 +3,12 @@
 //! may know more.
 
 use agent::clock::unix_nanos;
-use catalog::agent::{MISSING_ROUTES_MAX, Unrouted, Withheld};
+use catalog::agent::{MISSING_ROUTES_MAX, Withheld};
 use catalog::report::Ending;
 use catalog::route::Route;
 use catalog::table::Table;
 use verdict::trace::Trace;
-use verdict::{Condition, Keys, Verdict};
+use verdict::{Condition, Finding, Keys, Verdict};
 
 use super::inspector::Inspector;
 use crate::rules::container::{Container, Run};
@@ -27,14 +27,14 @@ const ENDED_MAX: usize = 3;
 pub(super) struct Absent {
     /// With the name of the host.
     withheld: Vec<(String, Withheld)>,
-    /// With the name of the host. They may ask for another address.
-    unrouted: Vec<(String, Unrouted)>,
+    /// The containers that lack a route, which may be for another address.
+    unrouted: Vec<Finding>,
     /// Containers of this host that the engine shows as unable to serve: name, reason and hint.
     unable: Vec<(String, String, String)>,
     /// Containers of this host that should have a record.
     able: Vec<String>,
-    /// What has happened to the route's containers on any host, each with a hint.
-    ended: Vec<(String, String)>,
+    /// What has happened to the route's containers on any host.
+    ended: Vec<Finding>,
     /// Whether the narrowest route is dead, even if a wider one takes its requests.
     is_failing: bool,
     /// The hosts that cannot report their containers.
@@ -60,14 +60,10 @@ impl Absent {
         {
             absent.withheld.push((node.to_owned(), one.clone()));
         }
-        for agent in keys.writers() {
-            let own = agent
-                .unrouted
-                .iter()
-                .filter(|unrouted| may_lack(&unrouted.routes, requested))
-                .map(|unrouted| (agent.node.clone(), unrouted.clone()));
-            absent.unrouted.extend(own);
-        }
+        let mut unrouted: Vec<_> = verdict.unrouted().collect();
+        unrouted.retain(|(unrouted, _)| may_lack(&unrouted.routes, requested));
+        unrouted.sort_by_key(|(unrouted, _)| !unrouted.routes.iter().any(is_match));
+        absent.unrouted = unrouted.into_iter().map(|(_, finding)| finding).collect();
         if let Some(route) = verdict.route_for(requested) {
             let is_named =
                 |name: &str| absent.withheld.iter().any(|(_, one)| one.container == name);
@@ -80,9 +76,6 @@ impl Absent {
                 .collect();
             absent.is_failing = route.condition == Condition::Failing && !route.serves;
         }
-        absent
-            .unrouted
-            .sort_by_key(|(_, one)| !one.reason.contains(&requested.host));
         absent
     }
 
@@ -151,11 +144,11 @@ impl Absent {
             self.add_newest_stopped(inspector, requested).await;
             self.note_unrouted(trace);
         }
-        for (text, hint) in &self.ended {
-            trace.absent(text, hint, has_records && !self.is_failing);
+        for finding in &self.ended {
+            trace.report("container", finding, has_records && !self.is_failing);
         }
         for (node, one) in &self.withheld {
-            trace.withheld(node, one, has_records);
+            trace.report("container", &Finding::withheld(node, one), has_records);
         }
         for (name, reason, hint) in &self.unable {
             trace.absent(
@@ -184,10 +177,8 @@ impl Absent {
             let hosts = verdict::listed(&self.silent);
             trace.note("container", format!("it may be on a silent host: {hosts}"));
         }
-        for (node, unrouted) in self.unrouted.iter().take(UNROUTED_MAX) {
-            let (container, reason) = (&unrouted.container, &unrouted.reason);
-            let text = format!("{container} on {node} lacks a route, perhaps this one: {reason}");
-            trace.note("container", text);
+        for finding in self.unrouted.iter().take(UNROUTED_MAX) {
+            trace.note("container", format!("perhaps: {}", finding.text));
         }
         if self.unrouted.len() > UNROUTED_MAX {
             trace.note("container", "`muster routes` lists more that lack a route");

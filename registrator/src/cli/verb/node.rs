@@ -6,9 +6,12 @@ use std::time::Duration;
 
 use agent::Failure;
 use agent::clock::unix_nanos;
+use catalog::agent::Unrouted;
+use catalog::reason::ReasonKind;
 use catalog::record::{Proto, Record, State};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use verdict::Finding;
 
 pub use super::front_ends::{drain_waits, reports};
 use super::inspector::{Inspector, override_store};
@@ -43,8 +46,8 @@ pub struct Forecast {
     pub health: State,
     /// By key.
     pub records: BTreeMap<String, Record>,
-    /// Why it lacks a route that it asks for.
-    pub unrouted: Option<String>,
+    /// Present if it lacks a route that it asks for, and that no other proxy may serve.
+    pub unrouted: Option<Finding>,
     /// The registered TCP ports on which it listens, by their numbers inside the container.
     pub open_ports: BTreeSet<u16>,
     /// All fixed TCP ports on which other containers can reach it. Empty on the host's network, and if its process is not visible.
@@ -170,17 +173,17 @@ impl Node {
             }
         }
         let delay_ms = Scheme::new(&container.labels).drain_delay_ms;
-        // Another proxy may serve the routes that `--labels` leaves out.
-        let claims = Claims::from_container(&container, &self.inspector.rules.context);
-        let is_own = |reason: &String| {
-            claims
-                .unnamed_hint()
-                .is_none_or(|hint| !reason.starts_with(hint))
-        };
+        let reason = evaluation.unrouted;
+        let reason = reason.filter(|reason| reason.kind != ReasonKind::OtherProxy);
+        let unrouted = reason.map(|reason| Unrouted {
+            container: container.name.clone(),
+            reason,
+            routes: evaluation.missing_routes,
+        });
         Ok(Some(Forecast {
             health,
             records,
-            unrouted: evaluation.unrouted.filter(is_own),
+            unrouted: unrouted.map(|unrouted| Finding::unrouted(self.name(), &unrouted)),
             listening: fixed_ports(&container),
             process: container.process.clone(),
             open_ports,

@@ -276,7 +276,11 @@ async fn trace_withheld(trace: &mut Trace, store: &dyn OverrideStore, service: &
         };
         for withheld in &status.withheld {
             if is_service(&withheld.service, service) {
-                trace.withheld(&status.node, withheld, true);
+                trace.report(
+                    "container",
+                    &verdict::Finding::withheld(&status.node, withheld),
+                    true,
+                );
             }
         }
     }

@@ -34,7 +34,7 @@ pub(super) struct CompactEvaluation {
     pub(super) references: Option<Box<References>>,
     pub(super) withheld: Box<[Withheld]>,
     pub(super) reserved: Box<[Claimant]>,
-    pub(super) unrouted: Option<Box<str>>,
+    pub(super) unrouted: Option<Box<catalog::reason::Reason>>,
     pub(super) missing_routes: Box<[catalog::route::Route]>,
     pub(super) single_names: Box<[(String, String)]>,
 }
@@ -66,6 +66,8 @@ pub(super) struct CompactRecord {
     pub(super) state: State,
     pub(super) has_idle_route: bool,
     pub(super) is_unpublished: bool,
+    /// See [`Record::wait`].
+    pub(super) is_waiting: bool,
     /// See [`unnamed_in`].
     unnamed_in: Option<Box<str>>,
     /// Names of the locks of its routes, each with whether the route strips its path and whether it is protected.
@@ -91,7 +93,7 @@ impl From<Evaluation> for CompactEvaluation {
                 .then(|| Box::new(evaluation.references)),
             withheld: evaluation.withheld.into(),
             reserved: evaluation.reserved.into(),
-            unrouted: evaluation.unrouted.map(Box::from),
+            unrouted: evaluation.unrouted.map(Box::new),
             missing_routes: evaluation.missing_routes.into(),
             single_names: evaluation.single_names.into(),
             wanted,
@@ -156,6 +158,7 @@ impl CompactRecord {
                 .iter()
                 .any(|one| one.options.access.is_closed() || !record.takes_traffic()),
             is_unpublished: record.is_unpublished(),
+            is_waiting: record.wait().is_some(),
             unnamed_in: unnamed_in(record).map(Box::from),
             locks: record
                 .routes
@@ -188,7 +191,7 @@ impl CompactEvaluation {
                 .any(|verdict| matches!(&verdict.outcome, CompactOutcome::Skipped(reason) if reason.is_invalid()))
     }
 
-    fn records(&self) -> impl Iterator<Item = &CompactRecord> + Clone {
+    pub(super) fn records(&self) -> impl Iterator<Item = &CompactRecord> + Clone {
         self.verdicts
             .iter()
             .filter_map(|verdict| match &verdict.outcome {
@@ -234,7 +237,7 @@ impl CompactEvaluation {
             references: self.references.as_deref().cloned().unwrap_or_default(),
             withheld: self.withheld.to_vec(),
             reserved: self.reserved.to_vec(),
-            unrouted: self.unrouted.as_deref().map(str::to_owned),
+            unrouted: self.unrouted.as_deref().cloned(),
             missing_routes: self.missing_routes.to_vec(),
             single_names: self.single_names.to_vec(),
         }

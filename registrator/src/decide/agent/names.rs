@@ -341,21 +341,12 @@ impl Agent {
     }
 
     /// A note for each project that waits for a name.
-    pub(super) fn waiting_notes(&self, records: &[Arc<[u8]>]) -> BTreeSet<String> {
-        let mut standings = self
-            .rules
-            .names
-            .standings
-            .values()
-            .flat_map(BTreeMap::values);
-        if standings.all(|standing| *standing == Standing::Owner) {
-            return BTreeSet::new();
-        }
-        let marked = records
-            .iter()
-            .filter(|json| str::from_utf8(json).is_ok_and(|text| text.contains("\"waits\"")));
-        let notes = marked.filter_map(|json| {
-            let record = Record::from_json(json).ok()?;
+    pub(super) fn waiting_notes(&self) -> BTreeSet<String> {
+        let containers = self.containers.values();
+        let records = containers.flat_map(|tracked| tracked.evaluation.records());
+        let waiting = records.filter(|registered| registered.is_waiting);
+        let notes = waiting.filter_map(|registered| {
+            let record = Record::from_json(&registered.record).ok()?;
             let finding = verdict::Finding::waiting(&record, unnamed_in(&record)?)?;
             Some(format!("{}; {}", finding.text, finding.hint))
         });

@@ -116,14 +116,14 @@ impl Agent {
         standby: bool,
         effects: &mut Vec<Effect>,
     ) {
-        if self.lease.take().is_some() || self.store_down != reason {
+        if self.lease.take().is_some() || self.store_down.as_ref() != Some(&reason) {
             let (subject, state) = match standby {
                 true => ("agent", "standing by"),
                 false => ("store", "not reachable, trying again"),
             };
             note(effects, Level::Warn, subject, format!("{state}: {reason}"));
         }
-        self.store_down = reason;
+        self.store_down = Some(reason);
         self.standby = standby;
         self.list_keys_mark = None;
         self.reloading = false;

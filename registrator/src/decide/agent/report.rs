@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use catalog::agent::{Unrouted, Withheld, line};
 use catalog::overrides::Target;
+use catalog::reason::{Reason, ReasonKind};
 use catalog::record::{Record, State};
 use verdict::Finding;
 
@@ -41,6 +42,7 @@ impl Agent {
             is_updating: self.rules.overrides.has_update(&self.rules.node),
             engine: Link {
                 up: self.engine_down.is_none(),
+                has_failed: self.engine_down.is_some() && self.has_engine_failed,
                 detail: self
                     .engine_down
                     .clone()
@@ -48,9 +50,14 @@ impl Agent {
             },
             store: Link {
                 up: self.lease.is_some(),
+                has_failed: self.lease.is_none() && self.store_down.is_some(),
                 detail: match self.lease {
                     Some(lease) => format!("lease {lease:x}, {} keys", self.stored.len()),
-                    None => self.store_down.clone(),
+                    None => self
+                        .store_down
+                        .as_deref()
+                        .unwrap_or(Link::UNTRIED)
+                        .to_owned(),
                 },
             },
             synced: self.synced,
@@ -77,7 +84,7 @@ impl Agent {
                 .any(|expectation| expectation.is_stop_unconfirmed()),
             ..Status::default()
         };
-        status.is_cut_off = status.store.has_failed() && !self.standby;
+        status.is_cut_off = status.store.has_failed && !self.standby;
         let engine_hint =
             "check --docker-host and that Docker is running; existing registrations are kept";
         let store_hint = if self.standby {
@@ -90,25 +97,18 @@ impl Agent {
             ("store", &status.store, store_hint),
         ] {
             if !link.up {
-                status.faults.push(Fault {
-                    subject: subject.to_owned(),
-                    text: link.detail.clone(),
-                    hint: Some(hint.to_owned()),
-                });
+                status
+                    .faults
+                    .push(Fault::new(subject, &link.detail, Some(hint)));
             }
         }
         for (data, reason) in &self.denied {
             if !self.had_access(*data) {
                 continue;
             }
-            status.faults.push(Fault {
-                subject: "store".to_owned(),
-                text: format!("{data} cannot be read: {reason}"),
-                hint: Some(
-                    "grant the user read access; the last known state is kept until then"
-                        .to_owned(),
-                ),
-            });
+            let text = format!("{data} cannot be read: {reason}");
+            let hint = "grant the user read access; the last known state is kept until then";
+            status.faults.push(Fault::new("store", text, Some(hint)));
         }
         for (id, tracked) in &self.containers {
             if !id.is_empty() {
@@ -118,35 +118,26 @@ impl Agent {
         for instances in status.services.values_mut() {
             instances.sort_by(|a, b| a.instance.cmp(&b.instance));
         }
-        status.notes.extend(self.waiting_notes(&status.records));
+        status.notes.extend(self.waiting_notes());
         status.claims = Arc::clone(&self.names.claims);
         (status.report, status.unclaimed) = (self.report_calls(), self.unclaimed().collect());
         status.report.engine_fault = status
             .engine
-            .has_failed()
+            .has_failed
             .then(|| line(&status.engine.detail));
-        for one in &status.report.holderless {
-            let Finding {
-                service,
-                text,
-                hint,
-                ..
-            } = Finding::from(one);
-            status.faults.push(Fault {
-                subject: service,
-                text,
-                hint: Some(hint),
-            });
+        for holderless in &status.report.holderless {
+            let finding = Finding::from(holderless);
+            status.faults.push(Fault::new(
+                &finding.service,
+                finding.text,
+                Some(&finding.hint),
+            ));
         }
         for (container, scope) in &status.report.unfinished {
-            let Finding { text, hint, .. } =
-                Finding::unfinished_update(&status.node, container, scope);
-            let subject = container.clone();
-            status.faults.push(Fault {
-                subject,
-                text,
-                hint: Some(hint),
-            });
+            let finding = Finding::unfinished_update(&status.node, container, scope);
+            status
+                .faults
+                .push(Fault::new(container, finding.text, Some(&finding.hint)));
         }
         status.claimants = self.claimants();
         status.tenure = self.ledger.tenure(&self.rules.owners);
@@ -239,11 +230,7 @@ impl Agent {
     }
 
     fn report(&self, tracked: &Tracked, status: &mut Status) {
-        let fault = |text: String, hint: Option<&str>| Fault {
-            subject: tracked.name.clone(),
-            text,
-            hint: hint.map(str::to_owned),
-        };
+        let fault = |text: String, hint: Option<&str>| Fault::new(&tracked.name, text, hint);
         if tracked.services().next().is_none() {
             let inspected = tracked.inspected.as_ref();
             let started_nanos = inspected.and_then(|container| container.started_nanos);
@@ -289,12 +276,22 @@ impl Agent {
                 .is_fault()
                 .then(|| fault(format!("{port}not registered: {reason}"), Some(hint)))
         };
+        let unrouted = tracked.evaluation.unrouted.as_deref();
+        let kind = unrouted.map(|reason| reason.kind);
         for warning in &tracked.evaluation.warnings {
-            status.faults.push(fault(warning.clone(), None));
+            status.faults.push(Fault {
+                costs_route: matches!(kind, Some(ReasonKind::Label | ReasonKind::Settings)),
+                ..fault(warning.clone(), None)
+            });
         }
         if let Some(reason) = &tracked.evaluation.skipped {
             status.skipped.push(skipped(None, reason));
-            status.faults.extend(fault_of(reason, None));
+            status
+                .faults
+                .extend(fault_of(reason, None).map(|fault| Fault {
+                    costs_route: kind == Some(ReasonKind::Skipped),
+                    ..fault
+                }));
         }
         // After a first exit, only the next inspection tells whether the container restarts.
         if tracked.halted.is_none() || tracked.is_restarting() || tracked.damping.is_suppressed() {
@@ -302,10 +299,13 @@ impl Agent {
                 .withheld
                 .extend_from_slice(&tracked.evaluation.withheld);
         }
-        if let Some(reason) = &tracked.evaluation.unrouted {
+        if let Some(reason) = unrouted {
             status.unrouted.push(Unrouted {
                 container: tracked.name.clone(),
-                reason: line(reason),
+                reason: Reason {
+                    text: line(&reason.text),
+                    ..reason.clone()
+                },
                 routes: tracked.evaluation.missing_routes.to_vec(),
             });
         }

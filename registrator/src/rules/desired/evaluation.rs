@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use catalog::agent::Withheld;
+use catalog::reason::Reason;
 use catalog::record::{Record, State};
 use catalog::route::{Route, lock};
 
@@ -34,7 +35,7 @@ pub struct Evaluation {
     /// The protected routes of the withheld instances. Their locks keep a wider route from getting their requests.
     pub reserved: Vec<Claimant>,
     /// Why it lacks a route that it asks for.
-    pub unrouted: Option<String>,
+    pub unrouted: Option<Reason>,
     /// See [`catalog::agent::Unrouted::routes`].
     pub missing_routes: Vec<Route>,
     /// The names that copies of its single services may have, each after the name without a port.

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use catalog::agent::MISSING_ROUTES_MAX;
 use catalog::layout::Kind;
-use catalog::route::{Route, lock};
+use catalog::reason::{Reason, ReasonKind};
+use catalog::route::{Route, RouteError, lock};
 use syntax::spelling::nearest;
 
 use super::{Evaluation, Rules, entries, exclusion_reason, labelled_ports};
@@ -21,18 +22,19 @@ pub(super) fn describe(container: &Container, rules: &Rules, evaluation: &mut Ev
         return;
     };
     evaluation.missing_routes = missing_routes(container, evaluation);
-    let addresses = evaluation.missing_routes.iter().map(Route::to_string);
-    let unnamed: Vec<String> = addresses
-        .filter(|address| !reason.contains(address))
+    let addresses: Vec<String> = evaluation
+        .missing_routes
+        .iter()
+        .map(Route::to_string)
         .collect();
-    if !unnamed.is_empty() {
-        reason = format!("{reason} (it asks for {})", unnamed.join(", "));
+    if !addresses.is_empty() {
+        reason.text = format!("{reason} (it asks for {})", addresses.join(", "));
     }
     evaluation.unrouted = Some(reason);
 }
 
 /// `None` for a container that is left out on purpose, and for an agent whose records no front end reads.
-fn reason(container: &Container, rules: &Rules, evaluation: &Evaluation) -> Option<String> {
+fn reason(container: &Container, rules: &Rules, evaluation: &Evaluation) -> Option<Reason> {
     let is_read = rules.layouts.iter().any(|one| one.kind() == Kind::Native);
     if !is_read || container.run != Run::Running || container.is_one_off() {
         return None;
@@ -41,7 +43,9 @@ fn reason(container: &Container, rules: &Rules, evaluation: &Evaluation) -> Opti
         return evaluation.unrouted.clone();
     }
     let claims = Claims::from_container(container, &rules.context);
-    let unnamed = claims.unnamed_hint().map(str::to_owned);
+    let unnamed = claims
+        .unnamed_hint()
+        .map(|hint| Reason::new(ReasonKind::OtherProxy, hint));
     if has_route(evaluation) {
         return unnamed;
     }
@@ -49,15 +53,18 @@ fn reason(container: &Container, rules: &Rules, evaluation: &Evaluation) -> Opti
     let wants_route = claims.wants_route && entries::handover(container, rules).is_none();
     let reason = match (&evaluation.skipped, remedy(container)) {
         _ if !wants_route => scheme.route_fault.clone().or(unnamed)?,
-        (Some(reason), Some(remedy)) => format!("{reason}; {remedy}"),
-        (Some(reason), None) => reason.to_string(),
-        (None, _) => [&evaluation.warnings[..], &evaluation.unsupported[..]]
-            .concat()
-            .join("; "),
+        (Some(reason), Some(remedy)) => {
+            Reason::new(ReasonKind::Skipped, format!("{reason}; {remedy}"))
+        }
+        (Some(reason), None) => Reason::new(ReasonKind::Skipped, reason.to_string()),
+        (None, _) => {
+            let reports = [&evaluation.warnings[..], &evaluation.unsupported[..]].concat();
+            Reason::new(ReasonKind::Settings, reports.join("; "))
+        }
     };
     let subject = TemplateContext::new(container, &rules.node);
     let is_excluded = exclusion_reason(&rules.admission, &scheme, &subject).is_some();
-    (!is_excluded && !container.is_pod_infra() && !reason.is_empty()).then_some(reason)
+    (!is_excluded && !container.is_pod_infra() && !reason.text.is_empty()).then_some(reason)
 }
 
 /// The routes in the labels of any proxy that the container does not serve. `muster.route` counts also if it is mistyped.
@@ -73,7 +80,7 @@ fn missing_routes(container: &Container, evaluation: &Evaluation) -> Vec<Route> 
     let labels = container.labels.iter().filter(|(label, _)| is_route(label));
     let labelled = labels
         .flat_map(|(_, value)| value.split(','))
-        .filter_map(|address| Route::parse(address).ok());
+        .filter_map(meant_route);
     let claims = Claims::from_container(container, &Context::for_all_proxies());
     let served = routes(evaluation).filter(|route| !route.options.access.is_closed());
     let mut known: BTreeSet<String> = served.map(lock::name).collect();
@@ -83,6 +90,16 @@ fn missing_routes(container: &Container, evaluation: &Evaluation) -> Vec<Route> 
         .filter_map(|route| route.without_options())
         .take(MISSING_ROUTES_MAX)
         .collect()
+}
+
+/// The route at an address that may be written in quotes, as a URL or with a port.
+fn meant_route(address: &str) -> Option<Route> {
+    match Route::parse(address) {
+        Err(RouteError::Quoted(plain) | RouteError::Url(plain) | RouteError::Port(plain)) => {
+            Route::parse(&plain).ok()
+        }
+        parsed => parsed.ok(),
+    }
 }
 
 /// The routes of its registered and withheld instances.

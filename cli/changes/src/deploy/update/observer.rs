@@ -310,7 +310,8 @@ impl Deployer<'_> {
                 forecast.is_called,
                 state.check_time.max(forecast.check_time),
             );
-            (state.health, state.unrouted) = (Some(forecast.health), forecast.unrouted);
+            state.health = Some(forecast.health);
+            state.unrouted = forecast.unrouted.map(|finding| finding.text);
             (state.listening, state.process) = (forecast.listening, forecast.process);
             (state.open_ports, state.drain_delay) = (forecast.open_ports, forecast.drain_delay);
         }

@@ -141,7 +141,7 @@ fn ambiguous_port(rules: &Rules, planned: &Planned) -> Option<String> {
     let mut single_ports = ports.iter().map(|port| BTreeSet::from([*port]));
     single_ports
         .any(|port| missing_route(&port).is_none())
-        .then_some(reason)
+        .then_some(reason.text)
 }
 
 fn lint_together(mut context: Context, all: &[Planned], replaced: &[&str]) -> Vec<Linted> {

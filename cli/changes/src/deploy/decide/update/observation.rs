@@ -58,7 +58,7 @@ pub(crate) struct ContainerState {
     /// volume is starting.
     pub(crate) activity: Option<Activity>,
     pub(crate) targets: Vec<Target>,
-    /// Why the container lacks a route that its labels ask for.
+    /// The text of the finding that the container lacks a route that its labels ask for.
     pub(crate) unrouted: Option<String>,
     /// The services that own a route of this container and have no instance.
     pub(crate) absent_owners: BTreeSet<String>,
@@ -148,11 +148,9 @@ impl ContainerState {
 
     /// Says why the container has no route at all, although its labels ask for a route.
     pub(crate) fn missing_route(&self) -> Option<String> {
-        let reason = self
-            .unrouted
-            .as_ref()
-            .filter(|_| self.routes().next().is_none())?;
-        Some(format!("{} gets no route: {reason}", self.name))
+        self.unrouted
+            .clone()
+            .filter(|_| self.routes().next().is_none())
     }
 
     /// Describes a route that serves no client, because the route is reserved for a service that has no instance. The routes in
