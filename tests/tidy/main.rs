@@ -1,4 +1,4 @@
-//! Whether the tree matches its documents: arrows between crates, purity, sizes, names, links.
+//! Whether the tree matches its documents: arrows between crates, purity, messages, sizes, names, links.
 //!
 //! Each check is a function from text to faults and runs twice: on the tree itself, and on a bad example, which shows that it can
 //! fail. Each fault includes a remedy.
@@ -12,6 +12,7 @@ mod architecture;
 mod document;
 mod layers;
 mod manifest;
+mod messages;
 mod purity;
 mod source;
 mod tree;
@@ -103,6 +104,17 @@ fn imports_inside_deploy_point_one_way() {
     }
     let root = tree.text("cli/changes/src/deploy.rs");
     expect_none(&layers::faults("cli/changes/src/deploy/", root, &sources));
+}
+
+#[test]
+fn no_code_decides_on_the_text_of_a_message() {
+    let tree = Tree::read();
+    let mut sources = Source::all(&tree);
+    sources.retain(|source| !source.test_only && !source.path.starts_with("dev/"));
+    let scripts = tree.ending(".js");
+    let scripts = scripts.filter(|(path, _)| path.starts_with("cli/commands/page/"));
+    sources.extend(scripts.map(|(path, text)| messages::script(path, text)));
+    expect_none(&messages::faults(&sources, tree.text(messages::TABLE)));
 }
 
 #[test]

@@ -10,6 +10,8 @@ pub(crate) struct Source {
     pub(crate) path: String,
     /// The text with comments, literals and `#[cfg(test)]` items blanked out; lines stay lines.
     pub(crate) code: String,
+    /// The file as it is. Each of its characters has one in `code`.
+    pub(crate) text: String,
     /// Whether all of it is tests.
     pub(crate) test_only: bool,
 }
@@ -20,6 +22,7 @@ impl Source {
         Source {
             path: path.to_owned(),
             code: without_tests(&blanked(text)),
+            text: text.to_owned(),
             test_only,
         }
     }
