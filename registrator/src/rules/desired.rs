@@ -324,7 +324,7 @@ fn evaluate_ports(
     let routes = claims.assign(&registered, rules.routes.as_ref());
     let mut routes = kept.unwrap_or(routes);
     let proxy_checks = claims.checks(&registered);
-    let has_protection = claims.has_protection() || scheme.closing_label.is_some();
+    let has_protection = claims.has_protection() || scheme.may_protect;
     for own in routes.values_mut() {
         own.retain(|route| {
             rules

@@ -28,13 +28,31 @@ pub struct Scheme {
     pub drain_delay_ms: Option<u64>,
     /// One message per invalid label. Invalid labels are ignored.
     pub faults: Vec<String>,
-    /// The first invalid label that may be meant to keep clients out, with the reason. It closes the container's routes.
+    /// The first unknown label or invalid `enable`, with the reason. It closes the container's routes.
     pub closing_label: Option<(String, String)>,
+    /// Whether such a label resembles a protection, a route or `enable`. It then also protects a container without a route.
+    pub may_protect: bool,
     /// The first of those about a label that looks like one for a route, such as `muster.rout`.
     pub route_fault: Option<Reason>,
     all: PortOptions,
     /// By name of the port.
     ports: BTreeMap<String, PortOptions>,
+}
+
+/// Why a label is ignored.
+#[derive(Debug, thiserror::Error)]
+enum LabelError {
+    /// With a hint at the right name.
+    #[error("is unknown; {0}")]
+    Unknown(String),
+    #[error("{0}")]
+    Value(String),
+}
+
+impl From<String> for LabelError {
+    fn from(reason: String) -> Self {
+        Self::Value(reason)
+    }
 }
 
 /// The settings of one port, or of all ports.
@@ -104,11 +122,11 @@ impl Scheme {
     pub fn new(labels: &BTreeMap<String, String>) -> Self {
         let mut scheme = Self::default();
         for (label, value) in labels {
-            let Some((key, reason)) = scheme.read_label(label, value) else {
+            let Some((key, error)) = scheme.read_label(label, value) else {
                 continue;
             };
             let label = spelling::without_value(label);
-            let reason = syntax::secret::hide_credentials(&reason);
+            let reason = syntax::secret::hide_credentials(&error.to_string());
             let fault = format!("label {label}: {reason}");
             let is_route = |part| nearest(part, ["route"].into_iter()).is_some();
             if key.split('.').any(is_route) {
@@ -116,7 +134,8 @@ impl Scheme {
                     .route_fault
                     .get_or_insert_with(|| Reason::of_label(&label, &fault));
             }
-            if key == "enable" || reason.starts_with(spelling::UNKNOWN) {
+            if key == "enable" || matches!(error, LabelError::Unknown(_)) {
+                scheme.may_protect |= spelling::resembles_protection(&key);
                 scheme.closing_label.get_or_insert((label, reason));
             }
             scheme.faults.push(fault);
@@ -141,17 +160,17 @@ impl Scheme {
     }
 
     /// Applies a label. If the label is meant for muster and is invalid, returns its key and the reason.
-    fn read_label(&mut self, label: &str, value: &str) -> Option<(String, String)> {
+    fn read_label(&mut self, label: &str, value: &str) -> Option<(String, LabelError)> {
         if let Some(key) = label.strip_prefix(PREFIX) {
             let reason = self.set_label(key, value).err()?;
             return Some((key.to_owned(), reason));
         }
         let key = spelling::intended_key(label)?;
-        let reason = spelling::wrong_prefix(&key);
+        let reason = LabelError::Unknown(spelling::wrong_prefix(&key));
         Some((key, reason))
     }
 
-    fn set_label(&mut self, key: &str, value: &str) -> Result<(), String> {
+    fn set_label(&mut self, key: &str, value: &str) -> Result<(), LabelError> {
         match key {
             "enable" => self.enable = Some(parse_bool(value)?),
             "layout" => {
@@ -169,9 +188,11 @@ impl Scheme {
             "gate" | "gate.timeout" => {}
             _ => match key.strip_prefix("ports.") {
                 Some(rest) => {
-                    let (name, key) = rest.split_once('.').ok_or_else(|| unknown(PREFIX, key))?;
+                    let (name, key) = rest
+                        .split_once('.')
+                        .ok_or_else(|| LabelError::Unknown(unknown(PREFIX, key)))?;
                     if name.is_empty() {
-                        return Err(format!("{}; the port has no name", spelling::UNKNOWN));
+                        return Err(LabelError::Unknown("the port has no name".to_owned()));
                     }
                     let mut options = self.ports.remove(name).unwrap_or_default();
                     let taken = options.set_label(&format!("{PREFIX}ports.{name}."), key, value);
@@ -297,7 +318,7 @@ fn override_warnings(before: &PortLabels, after: &PortLabels) -> Vec<String> {
 }
 
 impl PortOptions {
-    fn set_label(&mut self, prefix: &str, key: &str, value: &str) -> Result<(), String> {
+    fn set_label(&mut self, prefix: &str, key: &str, value: &str) -> Result<(), LabelError> {
         let text = || match value.trim() {
             "" => Err("is empty".to_owned()),
             text => Ok(text.to_owned()),
@@ -337,7 +358,7 @@ impl PortOptions {
                 Some(("route", name)) if ROUTE_LABELS.contains(&name) => {}
                 Some(("route", name))
                     if HEADER_LABELS.iter().any(|kind| name.starts_with(kind)) => {}
-                _ => return Err(unknown(prefix, key)),
+                _ => return Err(LabelError::Unknown(unknown(prefix, key))),
             },
         }
         Ok(())

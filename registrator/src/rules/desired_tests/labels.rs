@@ -465,3 +465,58 @@ fn a_container_with_a_route_is_registered_on_a_bridge_unless_another_network_is_
         );
     }
 }
+
+#[test]
+fn without_a_route_an_unknown_label_protects_only_if_it_resembles_a_protection() {
+    let is_protected = |label: &str| {
+        let mut container = crate::decide::agent::tests::web("a", 0);
+        let (name, value) = label.split_once('=').unwrap();
+        container.labels.insert(name.into(), value.into());
+        let rules = crate::decide::agent::tests::rules(Kind::Native);
+        let evaluation = evaluate(&container, &rules, State::Up, "now");
+        assert_eq!(evaluation.warnings.len(), 1, "{label}");
+        let record = evaluation.records().next().unwrap();
+        record
+            .origin
+            .as_ref()
+            .is_some_and(|origin| origin.protected)
+    };
+    for label in [
+        "muster.auth=x",
+        "muster.auht=x",
+        "muster.alow=::1",
+        "muster.basic-auth=x",
+        "muster.forwardauth=x",
+        "muster.ipallowlist=::1",
+        "muster.password=x",
+        "muster.rout=a.test",
+        "muster.routes=a.test",
+        "muster.enabled=false",
+        "muster.enable=flase",
+        "muster.disable=true",
+        "muster.ports.80.auth=x",
+        "muster_route_auth=x",
+        "Muster.Route.Allow=::1",
+        "muster.auth:ann=",
+    ] {
+        assert!(is_protected(label), "{label}");
+    }
+    for label in [
+        "muster.tag=v2",
+        "muster.nmae=shop",
+        "muster.version=2",
+        "muster.author=ann",
+        "muster.role=primary",
+        "muster.table=users",
+        "muster.team=auth",
+        "muster.path=/health",
+        "muster.timeout=5s",
+        "muster.check.htp=/",
+        "muster.wieght=5",
+        "muster.drain.dealy=5s",
+        "muster.tag:auth=",
+        "muster_name=shop",
+    ] {
+        assert!(!is_protected(label), "{label}");
+    }
+}

@@ -7,8 +7,21 @@ use super::{CHECK_LABELS, CONTAINER_LABELS, PORT_LABELS, PREFIX};
 use crate::rules::routes::{HEADER_LABELS, ROUTE_LABELS};
 
 const NAME: &str = "muster";
-/// Begins the message about every unknown key.
-pub(super) const UNKNOWN: &str = "is unknown";
+/// Words in the names of labels that give a route, protect it or keep a container from being registered, in any proxy.
+const PROTECTING: [&str; 12] = [
+    "allow",
+    "auth",
+    "authentication",
+    "authorization",
+    "basicauth",
+    "disable",
+    "enable",
+    "forwardauth",
+    "password",
+    "policy",
+    "route",
+    "whitelist",
+];
 /// The first words of the keys that are followed by further words.
 const GROUPS: [&str; 3] = ["check", "meta", "ports"];
 
@@ -95,24 +108,46 @@ fn suggestion(key: &str) -> Option<String> {
     exact.cloned().or_else(near)
 }
 
-/// Returns the message for a label whose prefix is mistyped. `key` is its [`intended_key`].
+/// Whether an unknown key may be meant as a protection, a route or `enable`.
+pub(super) fn resembles_protection(key: &str) -> bool {
+    let name = key
+        .split(':')
+        .next()
+        .unwrap_or_default()
+        .to_ascii_lowercase();
+    // A port may have any name.
+    let of_port = name
+        .strip_prefix("ports.")
+        .and_then(|rest| rest.split_once('.'));
+    let name = of_port.map_or(name.as_str(), |(_, rest)| rest);
+    let resembles = |word: &str| {
+        // `author` is no `auth`.
+        let is_part = |known: &str| word == known || (known != "auth" && word.contains(known));
+        PROTECTING
+            .into_iter()
+            .any(|known| is_part(known) || is_typo(word, known))
+    };
+    words(name).any(resembles)
+}
+
+/// Returns the hint for a label whose prefix is mistyped. `key` is its [`intended_key`].
 pub(super) fn wrong_prefix(key: &str) -> String {
     match suggestion(key) {
-        Some(name) => format!("{UNKNOWN}; did you mean {PREFIX}{name}?"),
-        None => format!("{UNKNOWN}; muster's labels begin with {PREFIX} in lower case"),
+        Some(name) => format!("did you mean {PREFIX}{name}?"),
+        None => format!("muster's labels begin with {PREFIX} in lower case"),
     }
 }
 
-/// Returns the message for an unknown key, with a suggestion if one is close. `prefix` precedes the key in its label.
+/// Returns the hint for an unknown key, with a suggestion if one is close. `prefix` precedes the key in its label.
 pub(super) fn unknown(prefix: &str, key: &str) -> String {
     if key.contains(':') {
-        return format!("{UNKNOWN}; write = between the name and the value");
+        return "write = between the name and the value".to_owned();
     }
     if let Some(option) = key.strip_prefix("route.") {
         return match nearest(option, ROUTE_LABELS.into_iter()) {
-            Some(name) => format!("{UNKNOWN}; did you mean {prefix}route.{name}?"),
+            Some(name) => format!("did you mean {prefix}route.{name}?"),
             None => format!(
-                "{UNKNOWN}; expected one of {}, {}<name>",
+                "expected one of {}, {}<name>",
                 ROUTE_LABELS.join(", "),
                 HEADER_LABELS.join("<name>, ")
             ),
@@ -128,9 +163,9 @@ pub(super) fn unknown(prefix: &str, key: &str) -> String {
         .filter(|_| last == key)
         .map(|name| format!("{prefix}{name}"));
     match whole.or(near) {
-        Some(name) => format!("{UNKNOWN}; did you mean {name}?"),
+        Some(name) => format!("did you mean {name}?"),
         None => format!(
-            "{UNKNOWN}; expected one of {}, {}, meta.<key>, check.<key>, ports.<name>.<key>",
+            "expected one of {}, {}, meta.<key>, check.<key>, ports.<name>.<key>",
             CONTAINER_LABELS.join(", "),
             PORT_LABELS.join(", ")
         ),
