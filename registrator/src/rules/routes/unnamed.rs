@@ -76,8 +76,12 @@ impl Claims {
                 if let PortSelector::Number(number) = claim.port {
                     self.unnamed.ports.insert(number);
                 }
-                let options = &claim.route.options;
                 if !self.is_published(&claim, &by_host) {
+                    // `muster.route.auth` and its kin cover this path too, and a wider route must not answer for it.
+                    if claim.route.path != "/" {
+                        self.complete(&mut claim.route.options);
+                    }
+                    let options = &claim.route.options;
                     if !options.access.is_protected() && options.closed_parts.is_empty() {
                         continue;
                     }
@@ -97,10 +101,6 @@ impl Claims {
         routes: &mut BTreeMap<Port, Vec<Route>>,
     ) {
         let served: Vec<Route> = routes.values().flatten().cloned().collect();
-        let reason = match &self.unnamed.hint {
-            Some(hint) => format!("another proxy's labels protect it; {hint}"),
-            None => "another proxy's labels protect it".to_owned(),
-        };
         for (port, mut route) in unserved {
             let mut parts = std::mem::take(&mut route.options.closed_parts);
             // The container that protects a part closes it too. This one competes for it only where it serves the part.
@@ -115,7 +115,7 @@ impl Claims {
                     continue;
                 }
                 let options = Options {
-                    access: Access::closed(&reason),
+                    access: Access::closed(&self.unserved_reason(&place)),
                     certificate: Some(certificate::NONE.to_owned()),
                     ..Options::default()
                 };
@@ -125,6 +125,14 @@ impl Claims {
                     .push(Route { options, ..place });
             }
         }
+    }
+
+    /// Names the setting that closes `place` in the other proxy's labels, because that may be a harmless leftover.
+    fn unserved_reason(&self, place: &Route) -> String {
+        let mut reason = "another proxy's labels protect it".to_owned();
+        reason.extend(place.closed_reason().map(|cause| format!(" ({cause})")));
+        reason.extend(self.unnamed.hint.iter().map(|hint| format!("; {hint}")));
+        reason
     }
 }
 

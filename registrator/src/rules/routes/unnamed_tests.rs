@@ -43,6 +43,9 @@ fn the_protections_of_an_unnamed_proxy_apply_or_close_the_route() {
         R.a.rule=Host(`o.test`) && PathPrefix(`/x`); GUARD -> o.test/x closed
         P; caddy=o.test; caddy.basic_auth.ann=HASH; muster.route=m.test -> m.test password, o.test closed
         N; NETWORK_ACCESS=internal; muster.route=m.test -> box.lan closed, m.test PRIVATE
+        N; VIRTUAL_PATH=/admin; m.allow=::1 -> box.lan/admin closed
+        N; VIRTUAL_PATH=/admin ->
+        N; m.allow=::1 ->
         NETWORK_ACCESS=internal; muster.route=m.test -> m.test PRIVATE
         NETWORK_ACCESS=internl; muster.route=m.test -> m.test closed
         NETWORK_ACCESS='internal'; muster.route=m.test -> m.test closed
@@ -54,6 +57,22 @@ fn the_protections_of_an_unnamed_proxy_apply_or_close_the_route() {
         "T; N; GUARD -> box.lan password, o.test closed
         T; N; R.a.entrypoints=vpn ->
         T; N; traefik.enable=false -> box.lan",
+    );
+}
+
+#[test]
+fn the_route_of_an_unknown_middleware_names_it() {
+    let labels = labels("R.a.rule=Host(`o.test`); R.a.middlewares=gzip@file");
+    let mut claims = Claims::read(&labels, &[], &[], &Context::default());
+    let port = RegisteredPort {
+        name: None,
+        port: tcp(80),
+    };
+    let routes = claims.assign(&[port], None);
+    let reason = routes[&tcp(80)][0].closed_reason().unwrap();
+    assert!(
+        reason.contains("traefik.http.routers.a") && reason.contains("no policy gzip"),
+        "{reason}"
     );
 }
 
