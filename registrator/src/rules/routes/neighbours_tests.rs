@@ -49,6 +49,22 @@ fn a_protected_router_closes_the_routes_that_it_outranks() {
 }
 
 #[test]
+fn a_wildcard_of_any_depth_protects_and_an_invalid_host_closes_no_other_site() {
+    let (gate, own) = ("R.g.priority=99; GUARD", "R.a.rule=Host(`x.y.a.test`)");
+    check(&format!(
+        "R.g.rule=Host(`**.a.test`); {gate} | {own} -> x.y.a.test closed
+        R.g.rule=Host(`**.b.test`); {gate} | {own} -> x.y.a.test
+        R.g.rule=Host(`**.a.test`); R.g.priority=99 | {own} -> x.y.a.test
+        R.g.rule=Host(`x.*.a.test`); {gate} | {own} -> x.y.a.test
+        R.g.rule=Host(`a b`) && PathPrefix(`/x`); {gate} | {own} -> x.y.a.test
+        R.g.rule=Host(`a b`) || Host(`x.y.a.test`); {gate} | {own} -> x.y.a.test closed"
+    ));
+    let claims = Claims::new(&labels("R.g.rule=Host(`x.*.a.test`)"), &[]);
+    assert!(claims.unsupported[0].contains("traefik.http.routers.g.rule"));
+    assert!(claims.harmless.is_empty());
+}
+
+#[test]
 fn a_narrower_router_closes_its_part_of_a_wider_route() {
     let (path, wide) = (
         "R.g.rule=Host(`a.test`) && PathPrefix(`/x`)",

@@ -31,13 +31,14 @@ const FOREIGN_VARIABLES: &str = "VIRTUAL_ENV";
 const ACCESS: &str = "NETWORK_ACCESS";
 const LABELS: &str = "com.github.nginx-proxy.nginx-proxy.";
 /// Labels that cannot restrict access.
-const IGNORABLE: [&str; 7] = [
+const IGNORABLE: [&str; 8] = [
     "debug-endpoint",
     "http2.enable",
     "http3.enable",
     "keepalive",
     "loadbalance",
     "non-get-redirect",
+    "ocsp-stapling.enable",
     "trust-default-cert",
 ];
 const NOTE: &str = "files in nginx-proxy's container are not read: passwords (htpasswd/), CA files for client certificates \

@@ -25,7 +25,7 @@ pub(super) fn routes(rule: &str) -> Result<Vec<Route>, String> {
 }
 
 /// Routes that match at least the requests of a rule that has unsupported matchers. An unsupported pattern for
-/// hosts stands for those of `hosts` that it may match.
+/// hosts stands for those of `hosts` that it may match. An invalid host name is left out: a typo must not close other sites.
 pub(super) fn widened(rule: &str, hosts: &[String]) -> Vec<Route> {
     parse(Parser(rule.trim(), Unknown::MatchesAll(hosts))).unwrap_or_default()
 }
@@ -140,7 +140,11 @@ impl Parser<'_> {
         for value in values {
             let unsupported = |reason| format!("{name}(…) {reason}");
             let read = match lower.as_str() {
-                "host" => Ok((vec![value.to_owned()], Vec::new())),
+                // Traefik 3.8's wildcard for any depth, which is what muster's means.
+                "host" => match value.strip_prefix("**.") {
+                    Some(domain) => Ok((vec![format!("*.{domain}")], Vec::new())),
+                    None => Ok((vec![value.to_owned()], Vec::new())),
+                },
                 "hostregexp" => pattern::hosts(value).map(|hosts| (hosts, Vec::new())),
                 "pathregexp" => pattern::paths(value).map(|paths| (Vec::new(), paths)),
                 kind => Ok((Vec::new(), vec![(value.to_owned(), kind == "path")])),
@@ -154,11 +158,14 @@ impl Parser<'_> {
                 (Err(_), _) => (Vec::new(), vec![regex_prefix(value)]),
             };
             for text in hosts {
-                let host = host(&text).map_err(|reason| format!("{text:?} {reason}"))?;
-                all.push(Matcher {
-                    host: Some(host),
-                    path: None,
-                });
+                match (host(&text), unknown) {
+                    (Ok(host), _) => all.push(Matcher {
+                        host: Some(host),
+                        path: None,
+                    }),
+                    (Err(reason), Unknown::Fails) => return Err(format!("{text:?} {reason}")),
+                    (Err(_), Unknown::MatchesAll(_)) => {}
+                }
             }
             all.extend(paths.into_iter().map(|path| Matcher {
                 host: None,

@@ -28,8 +28,9 @@ use siblings::Siblings;
 
 const PREFIX: &str = "traefik.";
 /// Beginnings of router settings that cannot restrict access.
-const IGNORABLE: [&str; 4] = [
+const IGNORABLE: [&str; 5] = [
     "observability.",
+    "respondingtimeouts.",
     "rulesyntax",
     "tls.certresolver",
     "tls.domains",

@@ -246,6 +246,8 @@ fn a_mistyped_protection_of_another_proxy_closes_the_routes() {
         T; treafik.http.routers.a.middlewares=m -> o.test closed
         T; traefik.enabled=false -> o.test closed
         T; traefik.enabled=true -> o.test
+        T; R.a.respondingtimeouts.readtimeout=5s -> o.test
+        N; com.github.nginx-proxy.nginx-proxy.ocsp-stapling.enable=true -> box.lan
         T; R.b.middlewares=m; M.m.basicauth.users=USER -> o.test closed
         T; R.b.middlewares=m; M.m.compress=true -> o.test
         P; caddy=o.test; cady.basic_auth.ann=HASH -> o.test closed
