@@ -55,15 +55,22 @@ const PATHS: [(&str, &str, &str); 15] = [
     ("/etc/caddy/Caddyfile", CADDY, TO_CADDY_POLICIES),
 ];
 const CERTIFICATES: &str = "/etc/nginx/certs";
+/// Its value `external` changes nothing.
+const DEFAULT_ACCESS: &str = "DEFAULT_NETWORK_ACCESS";
 /// The base image has this file, and nginx-proxy overwrites it.
 const GENERATED: &str = "default.conf";
 
 /// The variables that decide which clients get which site. A name that ends with `_` stands for all that begin with it.
-const VARIABLES: [(&str, &str, &str); 12] = [
+const VARIABLES: [(&str, &str, &str); 13] = [
     (
         "DEFAULT_HOST",
         NGINX_PROXY,
         "add * to the label muster.route of that host's container",
+    ),
+    (
+        DEFAULT_ACCESS,
+        NGINX_PROXY,
+        "set NETWORK_ACCESS=internal on each container that has no NETWORK_ACCESS",
     ),
     ("DEFAULT_ROOT", NGINX_PROXY, TO_ADDITIONS),
     ("ENABLE_HTTP_ON_MISSING_CERT", NGINX_PROXY, TO_TLS_LABEL),
@@ -130,7 +137,9 @@ pub(crate) fn check(
     for (known, proxy, step) in VARIABLES {
         let is_known =
             |name: &str| name == known || (known.ends_with('_') && name.starts_with(known));
-        let mut set = environment.iter().filter(|(_, value)| !value.is_empty());
+        let has_effect =
+            |value: &str| !value.is_empty() && (known, value) != (DEFAULT_ACCESS, "external");
+        let mut set = environment.iter().filter(|(_, value)| has_effect(value));
         if let Some((name, _)) = set.find(|(name, _)| is_known(name)) {
             dropped.push(format!("{name} ({proxy})"));
             steps.push(format!("for {name}, {step}"));
@@ -231,6 +240,12 @@ mod tests {
             ("up --proxy", "etc/nginx/htpasswd/.gitkeep", None),
             ("up --proxy", "etc/traefik/acme.json", None),
             ("up --proxy", "DEFAULT_HOST=", None),
+            (
+                "up --proxy",
+                "DEFAULT_NETWORK_ACCESS=internal",
+                Some("NETWORK_ACCESS=internal on each"),
+            ),
+            ("up --proxy", "DEFAULT_NETWORK_ACCESS=external", None),
             ("up --proxy", "HTTP_PROXY=http://a.test", None),
             (
                 "certs import /etc/nginx/certs",

@@ -12,7 +12,7 @@ mod login_ports;
 mod middlewares;
 mod mixed;
 mod native;
-mod nginx_proxy;
+pub(crate) mod nginx_proxy;
 mod options;
 mod overlap;
 pub mod ownership;

@@ -19,7 +19,7 @@ use super::show::{print, printable};
 use super::{EXIT_SUCCESS, FAILED, VerbResult};
 use crate::rules::container::Port;
 use crate::rules::labels::Labels;
-use crate::rules::routes::{Claims, Context, RegisteredPort, policy};
+use crate::rules::routes::{Claims, Context, RegisteredPort, nginx_proxy, policy};
 use crate::rules::scheme::Scheme;
 use crate::settings::config::Config;
 
@@ -84,6 +84,12 @@ fn faults(
             "label {label}: haproxy {reason}; use nginx, or create the hash with `htpasswd -nB USER`"
         ))
     }));
+    if nginx_proxy::limits_sites(env) {
+        faults.push(format!(
+            "{} is not applied; give each container NETWORK_ACCESS=internal or =external, then remove it",
+            nginx_proxy::DEFAULT_ACCESS
+        ));
+    }
     faults.extend(claims.faults);
     faults.extend(claims.unsupported);
     let settings = Labels::new(labels, env);
@@ -493,6 +499,33 @@ mod tests {
                 is_reported,
                 "{text}: {faults}"
             );
+        }
+    }
+
+    #[test]
+    fn the_default_access_of_nginx_proxy_closes_the_sites_that_rely_on_it() {
+        for (default, own, is_reported, is_closed) in [
+            ("internal", "", true, true),
+            ("internal", "internal", true, false),
+            ("internal", "external", true, false),
+            ("external", "", false, false),
+            ("", "", false, false),
+        ] {
+            let text = format!(
+                "services: {{proxy: {{environment: [DEFAULT_NETWORK_ACCESS={default}]}}, \
+                 site: {{environment: [VIRTUAL_HOST=a.test, NETWORK_ACCESS={own}]}}, \
+                 native: {{labels: [muster.route=b.test]}}}}"
+            );
+            let found = compose(&text).unwrap();
+            let closes = found["site"]
+                .concat()
+                .contains("DEFAULT_NETWORK_ACCESS closes the route");
+            assert_eq!(
+                (!found["proxy"].is_empty(), closes),
+                (is_reported, is_closed),
+                "{text}: {found:?}"
+            );
+            assert_eq!(found["native"], [""; 0]);
         }
     }
 

@@ -120,7 +120,7 @@ pub(super) fn read(
         match kind {
             LabelKind::Traefik => traefik::read(labels, context, found),
             LabelKind::Caddy => caddy::read(labels, names, &context.definitions, found),
-            LabelKind::NginxProxy => nginx_proxy::read(labels, env, &context.entry_points, found),
+            LabelKind::NginxProxy => nginx_proxy::read(labels, env, context, found),
             LabelKind::Muster => {}
         }
         for claim in &mut found.claims {

@@ -7,8 +7,9 @@ use catalog::certificate::{self, NONE};
 use catalog::route::{Keep, Options, Redirect, Route, Tls};
 
 use super::mixed::Binds;
+use super::policy::Policy;
 use super::settings::Settings;
-use super::{Claims, EntryPoints, PortSelector, host, number, options, tls};
+use super::{Claims, Context, EntryPoints, PortSelector, host, number, options, tls};
 use crate::rules::scheme::spelling::is_typo;
 
 /// Beginnings of the variables' names (nginx-proxy documentation, "Configuration summary").
@@ -29,6 +30,8 @@ const VARIABLES: [&str; 12] = [
 /// Python's variables, which many images set.
 const FOREIGN_VARIABLES: &str = "VIRTUAL_ENV";
 const ACCESS: &str = "NETWORK_ACCESS";
+/// On nginx-proxy's own container, it sets [`ACCESS`] for the sites without one.
+pub(crate) const DEFAULT_ACCESS: &str = "DEFAULT_NETWORK_ACCESS";
 const LABELS: &str = "com.github.nginx-proxy.nginx-proxy.";
 /// Labels that cannot restrict access.
 const IGNORABLE: [&str; 8] = [
@@ -46,10 +49,21 @@ const NOTE: &str = "files in nginx-proxy's container are not read: passwords (ht
 const HSTS_NOTE: &str = "nginx-proxy sends an HSTS header with HTTPS by default, and muster does not; to keep it, set the label \
     muster.route.response-header.Strict-Transport-Security=max-age=31536000";
 
+/// Whether a container with these variables is an nginx-proxy that keeps the public from its sites by default.
+pub(crate) fn limits_sites(env: &[String]) -> bool {
+    let mut variables = env.iter().filter_map(|pair| pair.split_once('='));
+    variables.any(|(name, value)| name == DEFAULT_ACCESS && !["", "external"].contains(&value))
+}
+
+/// What a container's variables define for all containers of the engine.
+pub(super) fn shared(env: &[String]) -> Option<(String, Policy)> {
+    limits_sites(env).then(|| (DEFAULT_ACCESS.to_owned(), Policy::default()))
+}
+
 pub(super) fn read(
     labels: &BTreeMap<String, String>,
     env: &[String],
-    public: &EntryPoints,
+    context: &Context,
     found: &mut Claims,
 ) {
     let is_ours = |name: &str| {
@@ -91,7 +105,7 @@ pub(super) fn read(
         found.reject("VIRTUAL_HOST_MULTIPORTS", reason);
     }
     match hosts {
-        Some(hosts) => claim(hosts, &settings, public, found),
+        Some(hosts) => claim(hosts, &settings, context, found),
         // nginx-proxy ignores such a container, but another kind of label may have replaced `VIRTUAL_HOST`.
         None if multiports.is_none() => return guard_other_kinds(&settings, found),
         None if settings.peek("NETWORK_ACCESS") == Some("internal") => {
@@ -122,10 +136,11 @@ fn guard_other_kinds(settings: &Settings<'_>, found: &mut Claims) {
     }
 }
 
-fn claim(hosts: &str, settings: &Settings<'_>, public: &EntryPoints, found: &mut Claims) {
+fn claim(hosts: &str, settings: &Settings<'_>, context: &Context, found: &mut Claims) {
     found.notes.insert(NOTE.to_owned());
     let closure = restriction(settings)
-        .map(|name| found.closed(name, "it is not supported and may restrict access"));
+        .map(|name| found.closed(name, "it is not supported and may restrict access"))
+        .or_else(|| default_restriction(settings, context, found));
     let is_internal = settings.peek("NETWORK_ACCESS") == Some("internal");
     // A restricted route that cannot be expressed may overlap any other route of the container.
     let reject = |found: &mut Claims, name: &str, reason: String| {
@@ -138,7 +153,7 @@ fn claim(hosts: &str, settings: &Settings<'_>, public: &EntryPoints, found: &mut
         }
         found.reject(name, reason);
     };
-    let own_ports = own_ports(settings, public);
+    let own_ports = own_ports(settings, &context.entry_points);
     let mut parsed = match host_options(settings) {
         Ok(parsed) => parsed,
         Err((name, reason)) => return reject(found, name, reason),
@@ -181,6 +196,21 @@ fn claim(hosts: &str, settings: &Settings<'_>, public: &EntryPoints, found: &mut
             Err(reason) => reject(found, "VIRTUAL_HOST", format!("{text:?} {reason}")),
         }
     }
+}
+
+/// Closes a site that relies on nginx-proxy's default. A limit would end unnoticed together with that container.
+fn default_restriction(
+    settings: &Settings<'_>,
+    context: &Context,
+    found: &mut Claims,
+) -> Option<String> {
+    let relies = get(settings, ACCESS).is_none()
+        && !context
+            .definitions
+            .of_containers(DEFAULT_ACCESS, found)
+            .is_empty();
+    let reason = "nginx-proxy's container has it; give this container NETWORK_ACCESS=internal, or =external for all clients";
+    relies.then(|| found.closed(DEFAULT_ACCESS, reason))
 }
 
 /// nginx redirects `/shop` to a proxied location `/shop/`, with the query.

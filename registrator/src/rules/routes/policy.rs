@@ -234,6 +234,7 @@ impl Context {
             shared = traefik::shared(labels, self.needs_traefik_enable());
             shared.extend(caddy::shared(labels));
             shared.extend(login_ports::shared(labels));
+            shared.extend(super::nginx_proxy::shared(env));
         }
         let containers = &mut self.definitions.containers;
         let before = containers.remove(container).unwrap_or_default();
