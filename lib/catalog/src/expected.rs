@@ -1,7 +1,7 @@
 //! The services that a host has seen working, and so expects to work. Its registrator saves them for its next start.
 //! Outside a fleet they are also a key without a lease, which shows the other hosts what is missing while this one is off.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -55,6 +55,12 @@ pub struct Expected {
     /// Without their options.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub routes: Vec<Route>,
+    /// The locks of its protected routes, by [`lock::name`]. They stay if the engine removes it because of a crash.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub holds: BTreeMap<String, lock::Lock>,
+    /// See [`crate::record::Origin::own_logins`].
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub own_logins: BTreeSet<String>,
     /// The TCP ports inside the container on which it was seen listening.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub ports: BTreeSet<u16>,

@@ -44,9 +44,17 @@ pub(super) struct Keeper<'a> {
 impl Keeper<'_> {
     /// Keeps no expectations if the registry has no statuses. Never returns.
     pub(super) async fn run(self) {
-        if self.config.has_statuses() && self.until(|status| status.synced).await {
+        if self.config.has_statuses() {
+            let saved = self.load().await;
+            let askers = saved
+                .containers
+                .iter()
+                .filter(|expected| !expected.own_logins.is_empty());
+            let logins = askers.map(|expected| (expected.id.clone(), expected.own_logins.clone()));
+            self.send(Input::OwnLogins(logins.collect())).await;
+            self.until(|status| status.synced).await;
             let keep = async {
-                self.recall().await;
+                self.recall(saved).await;
                 tokio::join!(
                     self.save_file(),
                     self.save_key(),
@@ -84,8 +92,7 @@ impl Keeper<'_> {
         expected::key(self.config.node_id.as_deref().unwrap_or(self.node))
     }
 
-    async fn recall(&self) {
-        let saved = self.load().await;
+    async fn recall(&self, saved: Expectations) {
         let has_rebooted = !saved.boot.is_empty() && saved.boot != boot_id();
         let mut ids = self.engine.stopped_now(STOPPED_MAX).await;
         let mut running = BTreeSet::new();

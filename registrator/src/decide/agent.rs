@@ -18,6 +18,7 @@ mod expectation;
 mod expectations;
 mod input;
 mod inspection;
+mod logins;
 mod monitoring;
 mod names;
 mod notes;
@@ -138,6 +139,7 @@ pub struct Agent {
     /// The routes of all containers until their removal, including the stopped ones that `containers` forgets.
     ledger: Ledger,
     protected: protected::Protected,
+    logins: logins::Logins,
     names: names::Names,
     expectations: Expectations,
     warnings: notes::Warnings,
@@ -193,6 +195,7 @@ impl Agent {
             has_unknown_outcome: false,
             ledger: Ledger::default(),
             protected: protected::Protected::default(),
+            logins: logins::Logins::default(),
             names: names::Names::default(),
             expectations: Expectations::default(),
             warnings: notes::Warnings::default(),
@@ -238,6 +241,7 @@ impl Agent {
                 self.rules.unpublished = found;
                 self.evaluate_all(now, effects);
             }
+            Input::OwnLogins(saved) => self.recall_logins(saved),
             Input::Recalled(recalled) => {
                 for container in &recalled.stopped {
                     self.hold_routes(now, container);

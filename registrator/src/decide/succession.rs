@@ -67,6 +67,8 @@ pub struct Tenure {
     pub successors: Vec<Successor>,
     /// The names of this engine's containers that have a protected route, running or not, by lock. Each has its claimant.
     pub holders: BTreeMap<String, BTreeSet<(String, Owner)>>,
+    /// The claims of the holders that do not run and do not own their route, each as the lock and the claimant.
+    pub stopped: BTreeSet<(String, Owner)>,
     /// Whether `holders` includes the containers that were stopped before the agent's start.
     pub knows_stopped: bool,
     /// The host name and path of each forward auth service that may be a route.

@@ -156,6 +156,7 @@ impl Agent {
                 }
                 if inspected.run == Run::Running {
                     self.protected.claimed(inspected, &evaluation, true);
+                    self.logins.evaluated(inspected, &evaluation);
                     let (names, evaluated) = (&mut self.names, (inspected, &evaluation));
                     if self.rules.names.registry.is_some()
                         && names
@@ -239,6 +240,12 @@ impl Agent {
             Some(container) => {
                 self.expectations
                     .follow(now, tracked, (container, &compact), &self.rules);
+                if let Some(own) = self.expectations.by_id.get_mut(id)
+                    && tracked.is_running()
+                {
+                    let (holds, logins) = (self.protected.holds(id), self.logins.of(id));
+                    own.update(|saved| (saved.holds, saved.own_logins) = (holds, logins));
+                }
             }
             None if tracked.halted == Some(Halted::Removed) => {
                 self.expectations.removed(now, id, &self.rules);

@@ -3,6 +3,8 @@
 
 #[path = "alerts_tests.rs"]
 mod alerts;
+#[path = "protected_tests.rs"]
+mod protected;
 
 use std::collections::BTreeSet;
 
@@ -32,6 +34,9 @@ fn described(name: &str, id: &str) -> Container {
     }
     if name.contains("closed") {
         label("muster.route.allow", "nobody");
+    }
+    if name.contains("protected") {
+        label("muster.route.allow", "::1");
     }
     if name.contains("compose") {
         label("com.docker.compose.project", "shop");
@@ -178,6 +183,11 @@ impl Host {
 
     fn start_muster(&mut self) {
         self.agent = Some(Agent::new(rules(Layout::Native), SETTINGS));
+        let logins = self
+            .saved
+            .iter()
+            .map(|saved| (saved.id.clone(), saved.own_logins.clone()));
+        self.step(Input::OwnLogins(logins.collect()));
         self.step(Input::EngineUp);
         self.send_overrides();
         let stopped = self

@@ -75,7 +75,8 @@ impl Agent {
                 self.mark_inspected(id);
             }
             Inspected::Found(_) if stale => self.queue_inspection(id, Change::Content),
-            Inspected::Found(container) => {
+            Inspected::Found(mut container) => {
+                self.logins.complete(&mut container);
                 let contradicts = container.run == Run::Running && tracked.has_ended(&container);
                 if contradicts && tracked.contradictions < CONTRADICTIONS_MAX {
                     // The result predates the exit.

@@ -1,14 +1,15 @@
 //! The protected routes of each container, until the engine removes it. They keep their locks while the container does not run,
-//! so that no wider route gets their requests. Also finds the containers whose project gains their forward auth service.
+//! so that no wider route gets their requests. A container that was removed because of its crash keeps them as long as its warning.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use catalog::route::lock;
+use catalog::expected::Expected;
+use catalog::route::lock::{self, Lock, Owner};
 
 use super::input::Now;
-use super::inspection::Change;
 use super::{Agent, restarting};
+use crate::decide::status::Status;
 use crate::rules::container::{Binding, Container, Run};
 use crate::rules::desired::{Evaluation, evaluate_as_reachable};
 use crate::rules::routes::ownership::Claimant;
@@ -17,6 +18,8 @@ use crate::rules::routes::ownership::Claimant;
 pub(super) struct Protected {
     /// By container id. Each has at least one claim.
     by_id: BTreeMap<Arc<str>, Claims>,
+    /// The unprotected routes of each container, running or not: the name of the lock, and the claimant. No list is empty.
+    open: BTreeMap<Arc<str>, Vec<(String, Owner)>>,
     /// Whether the containers that were stopped before the agent's start are known.
     pub(super) is_complete: bool,
 }
@@ -27,8 +30,6 @@ struct Claims {
     claimants: Vec<Claimant>,
     /// Whether the agent has seen the container run. Otherwise the claims follow from its labels alone.
     has_run: bool,
-    /// The forward auth services that its Compose project lacks, each as the project and the service.
-    foreign_logins: Vec<(String, String)>,
 }
 
 impl Protected {
@@ -40,55 +41,155 @@ impl Protected {
         has_run: bool,
     ) {
         let mut claimants = evaluation.reserved.clone();
-        let mut foreign_logins = Vec::new();
+        let mut open = Vec::new();
         for record in evaluation.records() {
-            let routes = record.routes.iter().filter(|route| {
-                route.options.access.is_protected() || !route.options.closed_parts.is_empty()
-            });
-            claimants.extend(routes.map(|route| Claimant {
-                lock: lock::name(route),
-                owner: catalog::merged::claimant(record),
-                strip: route.strip,
-                is_protected: true,
-                is_withheld: true,
-            }));
-            let project = record
-                .container
-                .as_ref()
-                .and_then(|own| own.project.clone());
-            let known = &container.setup.project_services;
-            let hosts = record.login_hosts().map(str::to_owned);
-            let hosts = hosts.filter(|host| !known.is_empty() && !known.contains(host));
-            foreign_logins.extend(hosts.filter_map(|host| Some((project.clone()?, host))));
+            for route in &record.routes {
+                let (lock, owner) = (lock::name(route), catalog::merged::claimant(record));
+                if route.options.access.is_protected() || !route.options.closed_parts.is_empty() {
+                    claimants.push(Claimant {
+                        lock,
+                        owner,
+                        strip: route.strip,
+                        is_protected: true,
+                        is_withheld: true,
+                    });
+                } else {
+                    open.push((lock, owner));
+                }
+            }
+        }
+        for instance in &evaluation.withheld {
+            let locks = instance.routes.iter().map(lock::name);
+            let locks =
+                locks.filter(|lock| claimants.iter().all(|claimant| claimant.lock != *lock));
+            open.extend(locks.map(|lock| (lock, instance.service.as_str().into())));
+        }
+        // A running container without a record may only have lost its address.
+        if claimants.is_empty()
+            && open.is_empty()
+            && has_run
+            && evaluation.records().next().is_none()
+        {
+            return;
+        }
+        self.removed(&container.id);
+        if !open.is_empty() {
+            self.open.insert(container.id.as_str().into(), open);
         }
         if !claimants.is_empty() {
             let claims = Claims {
                 container: container.name.clone(),
                 claimants,
                 has_run,
-                foreign_logins,
             };
             self.by_id.insert(container.id.as_str().into(), claims);
-        } else if !has_run || evaluation.records().next().is_some() {
-            // A running container without a record may only have lost its address.
-            self.removed(&container.id);
         }
     }
 
-    pub(super) fn removed(&mut self, id: &str) {
+    fn removed(&mut self, id: &str) {
         self.by_id.remove(id);
+        self.open.remove(id);
     }
 
-    /// Each claim with the name of its container.
-    pub(super) fn claims(&self) -> impl Iterator<Item = (&Claimant, &str)> {
-        self.by_id.values().flat_map(|claims| {
-            let claimants = claims.claimants.iter();
-            claimants.map(|claimant| (claimant, claims.container.as_str()))
-        })
+    /// The value of [`Expected::holds`] for a container.
+    pub(super) fn holds(&self, id: &str) -> BTreeMap<String, Lock> {
+        let claimants = self
+            .by_id
+            .get(id)
+            .into_iter()
+            .flat_map(|claims| &claims.claimants);
+        let hold = |claimant: &Claimant| {
+            let lock = Lock {
+                service: claimant.owner.service.clone(),
+                project: claimant.owner.project.clone(),
+                strip: claimant.strip,
+                ..Lock::default()
+            };
+            (claimant.lock.clone(), lock)
+        };
+        claimants.map(hold).collect()
+    }
+
+    /// The id of another service's container that has the same route without a protection. If the other route were protected
+    /// too, both would yield, and a wider route would get their requests.
+    fn yields_to(&self, claimant: &Claimant) -> Option<&Arc<str>> {
+        let is_rival = |(lock, owner): &(String, Owner)| {
+            *lock == claimant.lock && !owner.admits(&claimant.owner)
+        };
+        let mut all = self.open.iter();
+        all.find(|(_, routes)| routes.iter().any(is_rival))
+            .map(|(id, _)| id)
     }
 }
 
+/// The claims of a removed container, without those that a successor has taken over.
+fn claims_after_removal(saved: &Expected) -> impl Iterator<Item = Claimant> {
+    let is_own = |name: &str| saved.routes.iter().any(|route| lock::name(route) == name);
+    let holds = saved.holds.iter().filter(move |(name, _)| is_own(name));
+    holds.map(|(name, lock)| Claimant {
+        lock: name.clone(),
+        owner: lock.owner(),
+        strip: lock.strip,
+        is_protected: true,
+        is_withheld: true,
+    })
+}
+
 impl Agent {
+    /// Adds the claims of the containers with protected routes, and the containers that the shell has to inspect again.
+    pub(super) fn report_holds(&self, status: &mut Status) {
+        let existing = self.protected.by_id.iter().flat_map(|(id, claims)| {
+            let claimants = claims.claimants.iter().cloned();
+            claimants.map(move |claimant| (id, &claims.container, claimant))
+        });
+        let crashed = self.expectations.by_id.iter().filter(|(id, own)| {
+            own.saved.is_auto_removed
+                && own.is_expected()
+                && !self.protected.by_id.contains_key(*id)
+        });
+        let crashed = crashed.flat_map(|(id, own)| {
+            claims_after_removal(&own.saved).map(move |claimant| (id, &own.saved.name, claimant))
+        });
+        let mut watched: BTreeSet<&Arc<str>> = self.protected.by_id.keys().collect();
+        for (id, container, claimant) in existing.chain(crashed) {
+            let holders = status
+                .tenure
+                .holders
+                .entry(claimant.lock.clone())
+                .or_default();
+            holders.insert((container.clone(), claimant.owner.clone()));
+            let is_running = self
+                .containers
+                .get(id)
+                .is_some_and(|tracked| tracked.is_running());
+            let owner = self.rules.owners.get(&claimant.lock);
+            if !is_running && !owner.is_some_and(|owner| owner.admits(&claimant.owner)) {
+                if let Some(rival) = self.protected.yields_to(&claimant) {
+                    watched.insert(rival);
+                    continue;
+                }
+                status
+                    .tenure
+                    .stopped
+                    .insert((claimant.lock.clone(), claimant.owner.clone()));
+            }
+            status.claimants.push(claimant);
+        }
+        status.tenure.knows_stopped = self.protected.is_complete;
+        let claims = self
+            .names
+            .claims
+            .own
+            .values()
+            .flat_map(|entry| &entry.claims);
+        let named = claims
+            .flat_map(|claim| &claim.containers)
+            .map(String::as_str);
+        let ids = watched.into_iter().map(|id| &**id).chain(named);
+        let stopped = ids.filter(|id| !self.containers.contains_key(*id));
+        status.stopped_holders = stopped.map(Arc::from).collect();
+    }
+
     /// Finds the protected routes of a container that has no record, because it does not run or cannot be reached.
     pub(super) fn hold_routes(&mut self, now: Now, container: &Container) {
         let known = self.protected.by_id.get_mut(container.id.as_str());
@@ -130,38 +231,7 @@ impl Agent {
     pub(super) fn forget_routes(&mut self, now: Now, id: &str) {
         self.ledger.removed(now.mono_ms, id, &self.rules.owners);
         self.protected.removed(id);
+        self.logins.removed(id);
         self.names.bearers.removed(id, &mut self.names.dirty);
-    }
-
-    /// The containers that hold protected routes or names, and that the agent no longer follows.
-    pub(super) fn stopped_holders(&self) -> Vec<Arc<str>> {
-        let claims = self
-            .names
-            .claims
-            .own
-            .values()
-            .flat_map(|entry| &entry.claims);
-        let named = claims
-            .flat_map(|claim| &claim.containers)
-            .map(String::as_str);
-        let ids = self.protected.by_id.keys().map(|id| &**id).chain(named);
-        ids.filter(|id| !self.containers.contains_key(*id))
-            .map(Arc::from)
-            .collect()
-    }
-
-    /// Inspects the containers again that ask this one for forward auth, and were inspected before it was created.
-    pub(super) fn reinspect_askers(&mut self, container: &Container) {
-        let label = |name| container.labels.get(&format!("com.docker.compose.{name}"));
-        let Some((project, service)) = label("project").zip(label("service")) else {
-            return;
-        };
-        let own = (project.clone(), service.to_ascii_lowercase());
-        let all = self.protected.by_id.iter();
-        let askers = all.filter(|(_, claims)| claims.foreign_logins.contains(&own));
-        let ids: BTreeSet<Arc<str>> = askers.map(|(id, _)| Arc::clone(id)).collect();
-        for id in ids {
-            self.queue_inspection(&id, Change::Content);
-        }
     }
 }

@@ -148,17 +148,7 @@ impl Agent {
                 .is_some_and(|owner| !owner.admits(&one.owner))
         };
         status.routes_refused = status.claimants.iter().filter(is_refused).count();
-        for (claimant, container) in self.protected.claims() {
-            let holders = status
-                .tenure
-                .holders
-                .entry(claimant.lock.clone())
-                .or_default();
-            holders.insert((container.to_owned(), claimant.owner.clone()));
-            status.claimants.push(claimant.clone());
-        }
-        status.tenure.knows_stopped = self.protected.is_complete;
-        status.stopped_holders = self.stopped_holders();
+        self.report_holds(&mut status);
         status
     }
 

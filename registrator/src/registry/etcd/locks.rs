@@ -157,8 +157,8 @@ impl LockKeeper {
             }
             // The table is behind until the watch has brought this agent's own writes.
             if table.revision >= written {
-                let is_locked = |name: &str| table.locks.contains_key(name);
-                for claimant in acquisitions(&claimants, is_locked, &self.0.observed()) {
+                let entitled = table.entitled(&claimants, &tenure);
+                for claimant in acquisitions(&entitled, &self.0.observed()) {
                     if !missed.contains(&claimant.lock) {
                         let lock = self.lock_for(claimant, &tenure);
                         match self
