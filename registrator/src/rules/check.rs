@@ -34,6 +34,22 @@ pub struct Check {
     /// The host name of one of its routes, for an application that refuses its address as `Host`.
     pub host: Option<String>,
     pub spec: CheckSpec,
+    pub options: ProbeOptions,
+}
+
+/// What another proxy's labels can change about a probe. The default is a GET at the instance's address.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ProbeOptions {
+    /// Replaces the port of [`Check::address`].
+    pub port: Option<u16>,
+    /// The only `Host` to send.
+    pub hostname: Option<String>,
+    pub method: Option<String>,
+    pub headers: Vec<(String, String)>,
+    /// The only status that passes.
+    pub status: Option<u16>,
+    /// Whether a redirect within the instance is followed. Any other redirect then passes.
+    pub follows_redirects: bool,
 }
 
 impl Check {
@@ -49,8 +65,8 @@ impl Check {
 pub struct ProxyCheck {
     /// In the form of the `check.*` labels.
     pub labels: BTreeMap<String, String>,
-    /// Replaces [`Check::host`].
-    pub host: Option<String>,
+    /// Its port is the one inside the container.
+    pub options: ProbeOptions,
 }
 
 /// Chooses [`Check::host`] among an instance's routes. Prefers a route without a redirect, then one without a wildcard.
@@ -87,7 +103,7 @@ pub struct CheckSpec {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Probe {
-    /// An HTTP GET; a status from 200 to 399 passes.
+    /// An HTTP GET; a status from 200 to 399 passes. [`ProbeOptions`] can change both.
     Http {
         /// Whether to use TLS. The certificate is not verified, because it does not name the IP address.
         tls: bool,

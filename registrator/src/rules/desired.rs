@@ -418,7 +418,12 @@ fn decide(
     let names = draft.single_names(&record.name, candidate.port, &candidate.settings);
     evaluation.single_names.extend(names);
     let second_copy = draft.apply_holder(&mut record, &mut verdict.reasons);
-    let check = draft.check(&record, &candidate.settings, &mut verdict.warnings);
+    let check = draft.check(
+        &record,
+        (candidate, endpoint),
+        &mut verdict.warnings,
+        &mut evaluation.unsupported,
+    );
     if let Some(reason) = second_copy.or_else(|| draft.apply_check(&mut record, check.as_ref()?)) {
         evaluation.withhold_instance(&record, reason.check_state(), &reason);
         verdict.outcome = Outcome::Skipped(reason);

@@ -12,10 +12,10 @@ use catalog::record::{self, Origin, Proto, Record, State};
 use catalog::route::Route;
 use catalog::single::Holder;
 
-use super::{Conditions, Rules, SkipReason};
+use super::{Candidate, Conditions, Rules, SkipReason};
 use crate::rules::address::Endpoint;
-use crate::rules::check::{Check, CheckSpec, ProxyCheck};
-use crate::rules::container::{Container, Port};
+use crate::rules::check::{Check, CheckSpec, ProbeOptions, ProxyCheck};
+use crate::rules::container::{Container, NetworkMode, Port};
 use crate::rules::gate::Policy;
 use crate::rules::labels::PortLabels;
 use crate::rules::routes::ownership;
@@ -305,32 +305,59 @@ impl Draft<'_> {
     pub(super) fn check(
         &self,
         record: &Record,
-        settings: &PortLabels,
+        (candidate, endpoint): (&Candidate, &Endpoint),
         warnings: &mut Vec<String>,
+        unsupported: &mut Vec<String>,
     ) -> Option<Check> {
         if self.policy == Policy::Off {
             return None;
         }
-        let mut host = crate::rules::check::host_of(&self.routes);
+        let settings = &candidate.settings;
         let mut spec = CheckSpec::read(&settings.check, self.rules.scripts, warnings);
         if spec.is_none() && !service_check::has_consul(self.rules) {
             spec = service_check::spec(&settings.attributes, &settings.check, warnings);
         }
+        let mut options = ProbeOptions::default();
         if let (None, Some(check)) = (&spec, self.proxy_check) {
+            options.clone_from(&check.options);
+            let other_port = options.port.take();
+            if let Some(number) = other_port.filter(|number| *number != candidate.port.number) {
+                options.port = self.reachable_port(number, endpoint);
+                if options.port.is_none() {
+                    let text = format!(
+                        "Traefik's healthcheck.port {number} is not published, so that health check does not run"
+                    );
+                    unsupported.extend((!unsupported.contains(&text)).then_some(text));
+                    return None;
+                }
+            }
             let mut labels = check.labels.clone();
             labels.extend(settings.check.clone());
             spec = CheckSpec::read(&labels, false, warnings);
-            host = check.host.clone().or(host);
         }
         Some(Check {
-            host,
+            host: crate::rules::check::host_of(&self.routes),
             instance: record.instance.clone(),
             id: record.id.clone(),
             container: self.container.id.clone(),
             started_nanos: self.container.started_nanos,
             address: std::net::SocketAddr::new(record.address, record.port),
             spec: spec?,
+            options,
         })
+    }
+
+    /// The port at the address of `endpoint` that leads to this TCP port of the container.
+    fn reachable_port(&self, number: u16, endpoint: &Endpoint) -> Option<u16> {
+        if endpoint.is_own || self.container.network_mode == NetworkMode::Host {
+            return Some(number);
+        }
+        let proto = Proto::Tcp;
+        let bindings = self.container.published.get(&Port { number, proto })?;
+        let binding = bindings.iter().find(|binding| {
+            binding.address.is_unspecified() || binding.address == endpoint.addresses[0]
+        });
+        binding.map(|binding| binding.port)
     }
 
     /// Applies the check's result to the record. Returns a reason if the record must not be registered.

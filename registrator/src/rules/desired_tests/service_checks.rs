@@ -103,43 +103,96 @@ fn a_check_is_left_to_consul_or_found_if_nobody_runs_it() {
     }
 }
 
+/// A container whose Traefik service has port 81, the check `/up`, and these further settings.
+fn checked_by_traefik(settings: &str) -> Container {
+    let mut container = container("");
+    container.exposed.insert(port("81/tcp"));
+    let rule = ("traefik.http.routers.a.rule", "Host(`a.test`)");
+    container.labels.insert(rule.0.into(), rule.1.into());
+    for setting in format!("server.port=81 healthcheck.path=/up {settings}").split_whitespace() {
+        let (key, value) = setting.split_once('=').unwrap();
+        let key = format!("traefik.http.services.a.loadbalancer.{key}");
+        container.labels.insert(key, value.into());
+    }
+    container
+}
+
 #[test]
-fn traefiks_health_check_is_run_at_the_port_of_its_service_if_it_is_a_plain_get() {
-    for (setting, expected) in [
-        ("healthCheck.timeout=1s", "81 http a.test 30000 1000"),
-        ("healthcheck.interval=2s", "81 http a.test 2000 5000"),
-        ("healthcheck.hostname=b.test", "81 http b.test 30000 5000"),
-        ("healthcheck.port=81", "81 http a.test 30000 5000"),
-        ("server.scheme=https", "81 https a.test 30000 5000"),
-        ("healthcheck.port=80", ""),
-        ("healthcheck.status=401", ""),
-        ("healthcheck.headers.token=a", ""),
-        ("server.scheme=h2c", ""),
+fn traefiks_health_check_is_run_at_the_port_of_its_service_and_the_rest_is_reported() {
+    let plain = "81 http 30000 5000";
+    for (settings, expected, reported) in [
+        ("healthCheck.timeout=1s", "81 http 30000 1000", 0),
+        ("healthcheck.interval=2s", "81 http 2000 5000", 0),
+        ("healthcheck.port=81", plain, 0),
+        ("healthcheck.port=0", plain, 0),
+        ("healthcheck.port=9000", "9000 http 30000 5000", 0),
+        ("server.scheme=https", "81 https 30000 5000", 0),
+        (
+            "server.scheme=h2c healthcheck.mode=grpc",
+            "81 grpc 30000 5000",
+            0,
+        ),
+        (
+            "healthcheck.mode=grpc healthcheck.status=200",
+            "81 grpc 30000 5000",
+            1,
+        ),
+        ("healthcheck.unhealthyinterval=1s", plain, 1),
+        ("healthcheck.headers.Host=b.test", plain, 1),
+        ("healthcheck.status=fine", "", 2),
+        ("healthcheck.invented=1", "", 2),
+        ("server.scheme=h2c", "", 1),
     ] {
-        let mut container = container("");
-        container.exposed.insert(port("81/tcp"));
-        let rule = ("traefik.http.routers.a.rule", "Host(`a.test`)");
-        container.labels.insert(rule.0.into(), rule.1.into());
-        for setting in ["server.port=81", "healthcheck.path=/up", setting] {
-            let (key, value) = setting.split_once('=').unwrap();
-            let key = format!("traefik.http.services.a.loadbalancer.{key}");
-            container.labels.insert(key, value.into());
-        }
-        let mut rules = internal(Kind::Native);
+        let (container, mut rules) = (checked_by_traefik(settings), internal(Kind::Native));
         let evaluation = evaluate(&container, &rules, State::Up, "now");
         let shown = evaluation.checks.iter().map(|check| {
-            let (spec, host) = (&check.spec, check.host.as_deref().unwrap());
-            let (port, name) = (check.address.port(), spec.probe.name());
-            format!(
-                "{port} {name} {host} {} {}",
-                spec.interval_ms, spec.timeout_ms
-            )
+            let (spec, name) = (&check.spec, check.spec.probe.name());
+            let port = check.options.port.unwrap_or(check.address.port());
+            format!("{port} {name} {} {}", spec.interval_ms, spec.timeout_ms)
         });
-        assert_eq!(shown.collect::<String>(), expected, "{setting}");
-        assert_eq!(evaluation.unsupported.is_empty(), !expected.is_empty());
+        assert_eq!(shown.collect::<String>(), expected, "{settings}");
+        assert_eq!(evaluation.unsupported.len(), reported, "{settings}");
         // Labels that give no route belong to a Traefik that runs the check itself.
         rules.context = Context::default();
         assert_eq!(evaluate(&container, &rules, State::Up, "now").checks, []);
+    }
+}
+
+#[test]
+fn traefiks_health_check_has_the_request_of_its_labels() {
+    let check_of = |settings: &str| {
+        let rules = internal(Kind::Native);
+        let mut evaluation = evaluate(&checked_by_traefik(settings), &rules, State::Up, "now");
+        evaluation.checks.remove(0)
+    };
+    let plain = check_of("");
+    assert!(plain.options.follows_redirects);
+    assert_eq!(plain.host.as_deref(), Some("a.test"));
+    let settings = "healthcheck.hostname=b.test healthcheck.method=head healthcheck.headers.X-Token=a healthcheck.status=401 \
+                    healthcheck.followRedirects=false";
+    let expected = crate::rules::check::ProbeOptions {
+        port: None,
+        hostname: Some("b.test".to_owned()),
+        method: Some("HEAD".to_owned()),
+        headers: vec![("x-token".to_owned(), "a".to_owned())],
+        status: Some(401),
+        follows_redirects: false,
+    };
+    assert_eq!(check_of(settings).options, expected);
+}
+
+#[test]
+fn another_port_of_traefiks_health_check_must_be_published_like_the_service() {
+    let mut container = checked_by_traefik("healthcheck.port=9000");
+    let mut rules = internal(Kind::Native);
+    (rules.internal, rules.host.configured) = (false, vec![[192, 0, 2, 1].into()]);
+    for (inner, outer, expected) in [("81", 8081, None), ("9000", 9001, Some(9001))] {
+        let bindings = vec![binding(&format!("0.0.0.0:{outer}"))];
+        container.published.insert(port(inner), bindings);
+        let evaluation = evaluate(&container, &rules, State::Up, "now");
+        let ports = evaluation.checks.first().map(|check| check.options.port);
+        assert_eq!(ports, expected.map(Some));
+        assert_eq!(evaluation.unsupported.is_empty(), expected.is_some());
     }
 }
 
@@ -148,8 +201,16 @@ fn traefiks_health_check_is_run_beside_a_route_of_musters_own() {
     let path = "services.a.loadbalancer.healthcheck.path=/up";
     let rule = "routers.a.rule=Host(`a.test`)";
     let header = "services.a.loadbalancer.healthcheck.headers.token=a";
+    let own_port = "services.a.loadbalancer.healthcheck.port=80";
+    let unknown = "services.a.loadbalancer.healthcheck.invented=1";
     for context in [Context::default(), Context::for_all_proxies()] {
-        for (settings, checks) in [(&[path][..], 1), (&[path, rule], 1), (&[path, header], 0)] {
+        for (settings, checks) in [
+            (&[path][..], 1),
+            (&[path, rule], 1),
+            (&[path, header], 1),
+            (&[path, own_port], 1),
+            (&[path, unknown], 0),
+        ] {
             let mut container = container("muster.route=m.test");
             for setting in settings {
                 let (key, value) = setting.split_once('=').unwrap();

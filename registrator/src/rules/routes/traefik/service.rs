@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use catalog::route::{SameSite, Sticky};
 
 use super::{PREFIX, Router, is_false, is_true};
-use crate::rules::check::ProxyCheck;
+use crate::rules::check::{ProbeOptions, ProxyCheck};
 use crate::rules::routes::effects::Effects;
 use crate::rules::routes::middlewares::local_name;
 use crate::rules::routes::settings::Settings;
@@ -28,7 +28,7 @@ pub(super) fn read_checks(settings: &Settings<'_>, found: &mut Claims) {
         };
         let scheme = settings.peek(&key("server.scheme"));
         if settings.peek(&key("server.url")).is_none()
-            && let Some(check) = health_check(settings, &key("healthcheck."), scheme, port)
+            && let Some(check) = health_check(settings, &key("healthcheck."), scheme)
         {
             let selector = port.map_or(PortSelector::Lowest, PortSelector::Number);
             found.checks.push((selector, check));
@@ -36,46 +36,60 @@ pub(super) fn read_checks(settings: &Settings<'_>, found: &mut Claims) {
     }
 }
 
-/// Reads the settings below `prefix`, if they ask for a plain GET at the service's port. In place of another request, that
-/// could take a healthy instance out, so such settings stay unread and are reported.
-fn health_check(
-    settings: &Settings<'_>,
-    prefix: &str,
-    scheme: Option<&str>,
-    port: Option<u16>,
-) -> Option<ProxyCheck> {
+/// Reads the settings below `prefix`. Those without an effect stay unread, and so are reported. If one is unknown or invalid, all
+/// do: another request than Traefik's could take a healthy instance out.
+fn health_check(settings: &Settings<'_>, prefix: &str, scheme: Option<&str>) -> Option<ProxyCheck> {
     let peek = |name: &str| settings.peek(&format!("{prefix}{name}"));
-    let (path, scheme) = (peek("path")?, peek("scheme").or(scheme).unwrap_or("http"));
-    let is_plain = settings
-        .below(prefix)
-        .iter()
-        .all(|(name, setting)| match *name {
-            "path" | "scheme" | "hostname" | "interval" | "unhealthyinterval" | "timeout"
-            | "followredirects" => true,
-            "method" => matches!(setting.value, "GET" | "HEAD"),
-            "mode" => setting.value == "http",
-            "status" => matches!(setting.value.parse(), Ok(200..400_u16)),
-            "port" => setting.value.parse().is_ok_and(|own| port == Some(own)),
-            _ => false,
-        });
-    if !is_plain || !matches!(scheme, "http" | "https") {
-        return None;
+    // For Traefik, an empty value is none, and so is the number 0.
+    let text = |name: &str| peek(name).filter(|value| !value.is_empty());
+    let read_number = |name: &str| {
+        let given = text(name).filter(|value| *value != "0");
+        given.map(str::parse::<u16>).transpose()
+    };
+    let scheme = text("scheme").or(scheme).unwrap_or("http");
+    let (kind, target) = match (text("mode").unwrap_or("http"), scheme) {
+        ("http", "http" | "https") => (scheme, peek("path")?),
+        ("grpc", "http" | "h2c") => ("grpc", ""),
+        _ => return None,
+    };
+    let follows_redirects = text("followredirects").map(syntax::flags::boolean);
+    let mut options = ProbeOptions {
+        port: read_number("port").ok()?,
+        hostname: text("hostname").map(str::to_owned),
+        method: text("method").map(str::to_ascii_uppercase),
+        headers: Vec::new(),
+        status: read_number("status").ok()?,
+        follows_redirects: follows_redirects.unwrap_or(Ok(true)).ok()?,
+    };
+    let mut applied = Vec::new();
+    for (name, setting) in settings.below(prefix) {
+        let has_effect = match name {
+            "path" | "mode" | "scheme" | "port" | "interval" | "timeout" => true,
+            "hostname" | "method" | "status" | "followredirects" => kind != "grpc",
+            // Go's HTTP client, and so Traefik, ignores a `Host` among the headers.
+            "unhealthyinterval" | "headers.host" => false,
+            _ => {
+                let header = name.strip_prefix("headers.")?.to_owned();
+                options.headers.push((header, setting.value.to_owned()));
+                kind != "grpc"
+            }
+        };
+        applied.extend(has_effect.then_some(name));
     }
-    settings.take_below(prefix);
+    for name in applied {
+        settings.take(&format!("{prefix}{name}"));
+    }
     let timing = ["interval", "timeout"]
         .into_iter()
         .filter_map(|name| Some((name, peek(name)?)));
     let labels = CHECK_DEFAULTS
         .into_iter()
         .chain(timing)
-        .chain([(scheme, path)]);
+        .chain([(kind, target)]);
     let labels: BTreeMap<_, _> = labels
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .collect();
-    Some(ProxyCheck {
-        labels,
-        host: peek("hostname").map(str::to_owned),
-    })
+    Some(ProxyCheck { labels, options })
 }
 
 impl Router<'_> {
