@@ -49,12 +49,14 @@ fn container(number: u8, labels: Value) -> Value {
 }
 
 #[test]
-fn a_container_of_compose_run_is_not_registered() {
+fn a_container_of_compose_run_or_of_a_hook_is_not_registered() {
     let fixture = Fixture::new();
     for (number, is_one_off) in [(2, "True"), (3, "False")] {
         let labels = json!({"com.docker.compose.oneoff": is_one_off, "muster.route": "shop.test"});
         fixture.engine.put(container(number, labels));
     }
+    let hook = json!({"com.docker.compose.hook": "pre_start", "muster.route": "shop.test"});
+    fixture.engine.put(container(4, hook));
     let _agent = fixture.agent().started();
     let status = "ctl get /muster/status/registrator/h1";
     fixture.prints(status, 0, &[r#""instances":1"#, r#""pending":0"#]);

@@ -216,11 +216,13 @@ impl Container {
         matches_name((&self.id, &self.name), name)
     }
 
-    /// Whether `docker compose run` has created it. Such a container has its service's labels, but runs another command.
+    /// Whether Compose has created it for `docker compose run`, or for a hook such as `pre_start`. Such a container has its
+    /// service's image and labels, but runs another command.
     #[must_use]
     pub fn is_one_off(&self) -> bool {
         let label = self.labels.get("com.docker.compose.oneoff");
         label.is_some_and(|value| value == "True")
+            || self.labels.contains_key("com.docker.compose.hook")
     }
 
     /// Whether it is the infra container of a Podman pod, which publishes the ports of the pod and answers on none: made

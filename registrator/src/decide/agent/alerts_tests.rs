@@ -12,7 +12,12 @@ use super::*;
 /// What `*` stands for in the table.
 const WATCHED: [&str; 3] = ["site", "compose-worker", "always-worker"];
 /// These also run each row with `*`, and must cause no finding.
-const IGNORED: [&str; 3] = ["compose-run-worker", "disabled-worker", "worker"];
+const IGNORED: [&str; 4] = [
+    "compose-run-worker",
+    "hook-always-worker",
+    "disabled-worker",
+    "worker",
+];
 /// The default of `--route-hold`.
 const HOLD_MS: u64 = 300_000;
 

@@ -82,7 +82,7 @@ impl Expectation {
     pub(super) fn new(container: &Container, rules: &Rules) -> Self {
         let label = |name: &str| container.labels.get(&format!("com.docker.compose.{name}"));
         // An image that Compose has built has the labels for project and service too. Only a container of Compose has `oneoff`.
-        let is_one_off = label("oneoff").map(|value| value == "True");
+        let is_of_compose = label("oneoff").is_some();
         let compose = label("project").zip(label("service"));
         let is_site = Claims::from_container(container, &rules.context).wants_route;
         let setup = &container.setup;
@@ -90,13 +90,12 @@ impl Expectation {
             .labels
             .keys()
             .any(|name| name.starts_with("muster."));
-        let is_left_out =
-            is_one_off == Some(true) || !rules.admission.admits(container, &rules.node);
+        let is_left_out = container.is_one_off() || !rules.admission.admits(container, &rules.node);
         let kind = if is_left_out || setup.is_interactive {
             Kind::Unwatched
         } else if is_site || setup.restart == Restart::Always {
             Kind::Service
-        } else if is_one_off.is_some()
+        } else if is_of_compose
             || setup.restart != Restart::Never
             || has_label
             || !container.published.is_empty()
@@ -112,7 +111,7 @@ impl Expectation {
                 id: container.id.clone(),
                 name: container.name.clone(),
                 compose: compose
-                    .filter(|_| is_one_off == Some(false))
+                    .filter(|_| is_of_compose && !container.is_one_off())
                     .map(|(project, service)| format!("{project}/{service}")),
                 is_site,
                 is_on_podman: container.is_on_podman(),

@@ -50,6 +50,9 @@ fn described(name: &str, id: &str) -> Container {
             },
         );
     }
+    if name.contains("hook") {
+        label("com.docker.compose.hook", "pre_start");
+    }
     if name.contains("disabled") {
         label("muster.enable", "false");
     }

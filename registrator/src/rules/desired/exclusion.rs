@@ -73,7 +73,9 @@ pub(super) fn port_exclusion_reason(
 /// Why the container cannot serve at all, if so.
 pub(super) fn not_serving_reason(container: &Container) -> Option<String> {
     if container.is_one_off() {
-        return Some("it is a one-off container of `docker compose run`".to_owned());
+        return Some(
+            "it is a one-off container of `docker compose run`, or of a Compose hook".to_owned(),
+        );
     }
     match (container.run, &container.network_mode) {
         (Run::Stopped, _) => Some(match &container.setup.exit {
