@@ -263,12 +263,19 @@ impl Engine {
         }
     }
 
-    /// Stops a container with its own signal, and kills it when it still runs after `grace_seconds`.
-    pub(crate) async fn stop_now(&self, name: &str, grace_seconds: u64) -> Result<(), String> {
+    /// Stops a container with its own signal, and kills it when it still runs after `grace_seconds`, or else after the engine's
+    /// timeout for it.
+    pub(crate) async fn stop_now(
+        &self,
+        name: &str,
+        grace_seconds: Option<u64>,
+    ) -> Result<(), String> {
         let client = self.connect().await?;
-        let grace = i32::try_from(grace_seconds).unwrap_or(i32::MAX);
-        let options = StopContainerOptionsBuilder::new().t(grace).build();
-        let stopped = client.library.stop_container(name, Some(options)).await;
+        let options = grace_seconds.map(|seconds| {
+            let grace = i32::try_from(seconds).unwrap_or(i32::MAX);
+            StopContainerOptionsBuilder::new().t(grace).build()
+        });
+        let stopped = client.library.stop_container(name, options).await;
         stopped
             .map(drop)
             .map_err(|error| format!("stop {name}: {}", engine_client::reason(&error)))

@@ -287,21 +287,27 @@ async fn check_again(
     Err(reason)
 }
 
-/// The time between the stop signal and the kill. `remaining` is what is left of `--timeout`.
-fn grace_seconds(container: &Container, was_delayed: bool, remaining: Option<Duration>) -> u64 {
+/// The time between the stop signal and the kill; `None` leaves it to the engine, whose default may be longer than muster knows.
+/// `remaining` is what is left of `--timeout`.
+fn grace_seconds(
+    container: &Container,
+    was_delayed: bool,
+    remaining: Option<Duration>,
+) -> Option<u64> {
     // As with `docker stop`, the container always gets its own stop timeout.
-    if was_delayed {
-        return container.stop_timeout_seconds;
+    let mut grace = container.stop_timeout_seconds;
+    if !was_delayed {
+        // Without the label the signal comes at once, so the process needs the time for requests in flight afterwards.
+        let left = remaining.map_or(u64::MAX, |left| left.as_secs());
+        grace = grace.max(STOP_GRACE_SECONDS.min(left));
+        eprintln!(
+            "note: {} gets its stop signal now and has {grace} s to finish requests; label muster.drain.delay sets a time \
+             before the signal",
+            container.name
+        );
     }
-    // Without the label the signal comes at once, so the process needs the time for requests in flight afterwards.
-    let extended = STOP_GRACE_SECONDS.min(remaining.map_or(u64::MAX, |left| left.as_secs()));
-    let grace = container.stop_timeout_seconds.max(extended);
-    eprintln!(
-        "note: {} gets its stop signal now and has {grace} s to finish requests; label muster.drain.delay sets a time \
-         before the signal",
-        container.name
-    );
-    grace
+    // Podman stores a timeout with each container, and version 4.3 stores 0 if none was set.
+    (grace > container.stop_timeout_seconds || container.is_on_podman()).then_some(grace)
 }
 
 /// Names the hosts that have registered a container with this name or id.
@@ -486,4 +492,25 @@ async fn list(store: &dyn OverrideStore, json: bool) -> VerbResult {
         .collect();
     print(json, &rows, &lines.concat());
     Ok(EXIT_SUCCESS)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_engine_gets_a_stop_timeout_only_if_the_drain_extends_it() {
+        let mut container = Container::running("a".to_owned(), "web".to_owned());
+        for (own, was_delayed, remaining, expected) in [
+            (10, true, None, None),
+            (10, false, None, Some(60)),
+            (10, false, Some(20), Some(20)),
+            (10, false, Some(5), None),
+            (90, false, None, None),
+        ] {
+            container.stop_timeout_seconds = own;
+            let grace = grace_seconds(&container, was_delayed, remaining.map(Duration::from_secs));
+            assert_eq!(grace, expected, "{own} {was_delayed} {remaining:?}");
+        }
+    }
 }
