@@ -1,14 +1,11 @@
 //! A client for one engine over any transport. Calls go through `bollard`. The methods for plain JSON serve the responses
 //! that its types reject or lose data of, and each of their users says which.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bollard::errors::Error;
-use bollard::models::ContainerSummary;
-use bollard::query_parameters::ListContainersOptions;
 use bollard::{API_DEFAULT_VERSION, BollardRequest, Docker};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -19,7 +16,9 @@ use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
 use parking_lot::Mutex;
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use syntax::percent;
 
 /// The origin for a transport that determines the destination itself. It only supplies the `Host` header.
 pub(crate) const PLACEHOLDER_ORIGIN: &str = "http://docker";
@@ -38,6 +37,17 @@ pub struct Client {
     /// Scheme and authority of all requests.
     origin: Arc<str>,
     is_podman: Arc<AtomicBool>,
+}
+
+/// An entry of a list of containers. It is not `bollard`'s type, which rejects the whole list for one health state that it does not
+/// know, such as `reset` of Podman 6.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Listed {
+    pub id: String,
+    pub names: Option<Vec<String>>,
+    /// Such as `running` or `paused`.
+    pub state: Option<String>,
 }
 
 impl std::fmt::Debug for Client {
@@ -109,13 +119,12 @@ impl Client {
         &self,
         labels: &[String],
         with_stopped: bool,
-    ) -> Result<Vec<ContainerSummary>, Error> {
-        let options = ListContainersOptions {
-            all: with_stopped,
-            filters: Some(HashMap::from([("label".to_owned(), labels.to_vec())])),
-            ..ListContainersOptions::default()
-        };
-        self.library.list_containers(Some(options)).await
+    ) -> Result<Vec<Listed>, Error> {
+        let filters = percent::component(&serde_json::json!({"label": labels}).to_string());
+        self.json(&format!(
+            "/containers/json?all={with_stopped}&filters={filters}"
+        ))
+        .await
     }
 
     /// The description of a container. It is plain JSON, because `bollard` rejects Podman's health states `reset` and

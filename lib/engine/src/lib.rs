@@ -13,7 +13,7 @@ mod socket;
 pub use address::EngineTls;
 pub use bollard::errors::Error;
 pub use bollard::{body_full, exec, models, query_parameters};
-pub use client::{Client, collect, within};
+pub use client::{Client, Listed, collect, within};
 pub use dialer::{Dialer, PING_TIMEOUT};
 pub use errors::{API_MIN, connect_error, is_not_found, reason, version_warning};
 pub use query::{QueryError, query};

@@ -4,9 +4,8 @@
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use engine_client::models::{ContainerSummary, ContainerSummaryStateEnum};
 use engine_client::query_parameters::{KillContainerOptions, TopOptions};
-use engine_client::{Client, Error, within};
+use engine_client::{Client, Error, Listed, within};
 
 use super::container_signal;
 use super::handlers::{Handlers, await_handler};
@@ -30,13 +29,12 @@ pub(super) async fn reload(
     let (mut has_running, mut paused) = (false, None);
     let mut refusal = None;
     for container in listed.map_err(|error| engine_fault(socket, &error))? {
-        let id = container.id.as_deref().unwrap_or_default();
+        let id = container.id.as_str();
         // The list lags behind a start, whose process may have read the old file already. An inspection waits for the start.
         let inspected = within(RESPONSE_TIMEOUT, client.inspect(id)).await;
         let inspected = inspected.unwrap_or_default();
         let state = &inspected["State"];
-        let listed_state = container.state.as_ref().map(AsRef::as_ref);
-        match state["Status"].as_str().or(listed_state) {
+        match state["Status"].as_str().or(container.state.as_deref()) {
             Some("running") => has_running = true,
             Some("paused") => {
                 let name = container
@@ -129,7 +127,7 @@ fn cause(error: &Error) -> String {
 }
 
 /// All containers with the label, also the stopped ones.
-async fn list(client: &Client, label: &str) -> Result<Vec<ContainerSummary>, Error> {
+async fn list(client: &Client, label: &str) -> Result<Vec<Listed>, Error> {
     within(RESPONSE_TIMEOUT, client.labelled(&[label.to_owned()], true)).await
 }
 
@@ -137,7 +135,7 @@ async fn list(client: &Client, label: &str) -> Result<Vec<ContainerSummary>, Err
 pub(super) async fn has_paused(label: &str, socket: &Path) -> bool {
     let listed = list(&Client::socket(socket), label).await;
     let mut containers = listed.iter().flatten();
-    containers.any(|container| container.state == Some(ContainerSummaryStateEnum::PAUSED))
+    containers.any(|container| container.state.as_deref() == Some("paused"))
 }
 
 /// The time since the start of the container with this state.
@@ -178,7 +176,7 @@ pub(crate) async fn inspect(
     let listed = within(limit, client.labelled(&[label.to_owned()], false)).await;
     let mut found = Vec::new();
     for container in listed.ok()? {
-        match within(limit, client.inspect(&container.id?)).await {
+        match within(limit, client.inspect(&container.id)).await {
             Err(error) if engine_client::is_not_found(&error) => {}
             inspected => found.push(inspected.ok()?),
         }
@@ -206,7 +204,7 @@ mod tests {
         let listener = std::os::unix::net::UnixListener::bind(&socket).unwrap();
         let server = std::thread::spawn(move || {
             let accept = || listener.accept().unwrap().0;
-            let list = r#"[{"Id": "abc", "State": "running"}, {"Id": "def", "State": "created"}, {"Id": "ghi"}]"#;
+            let list = r#"[{"Id": "abc", "State": "running", "Health": {"Status": "reset"}}, {"Id": "def", "State": "created"}, {"Id": "ghi"}]"#;
             let started = jiff::Timestamp::now().to_string();
             let young = serde_json::json!({"State": {"Status": "running", "StartedAt": started}});
             let answers = [

@@ -61,7 +61,7 @@ impl Engine<'_> {
             listed.ok_or_else(|| Failure::new("the engine does not list its containers"))?;
         let mut all = Vec::new();
         for entry in listed.into_iter().rev() {
-            all.extend(self.inspect(&entry.id.unwrap_or_default()).await?);
+            all.extend(self.inspect(&entry.id).await?);
         }
         Ok(all)
     }
