@@ -17,7 +17,6 @@ use crate::table::Settings;
 
 /// `.internal` is reserved for private use (ICANN, 2024), so it cannot collide with a public name.
 const DOMAIN_DEFAULT: &str = "muster.internal";
-const ENGINE_DEFAULT: &str = "unix:///var/run/docker.sock";
 const PORT_DEFAULT: u16 = 53;
 const PREFIX_DEFAULT: &str = "/services";
 /// 1 s: clients drop a removed address within a second, and a busy client sends one query per second.
@@ -145,7 +144,7 @@ impl Config {
                 .docker_host
                 .clone()
                 .filter(|address| !address.is_empty())
-                .unwrap_or_else(|| ENGINE_DEFAULT.to_owned()),
+                .unwrap_or_else(engine_client::default_host),
             stale_max: duration(args.stale_max.as_deref(), "stale-max")?,
             state_dir: (args.state_dir.clone())
                 .or_else(default_state_dir)

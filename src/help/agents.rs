@@ -20,7 +20,7 @@ const CONFD: &[Group] = &[
     (
         "Files",
         "confdir state-dir onetime noop resource",
-        "config-file prefix* secret-keyring watch sync-only keep-stage-file accept-loss check-config preflight failure-mode data-dir",
+        "config-file prefix* secret-keyring watch sync-only keep-stage-file accept-loss check-config preflight failure-mode data-dir docker-host",
     ),
     (
         "A program under confd",

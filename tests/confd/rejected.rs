@@ -6,6 +6,7 @@ use std::process::Command;
 
 use end_to_end::confdir::Confdir;
 use end_to_end::docker::{Engine, Spec};
+use end_to_end::fake_engine::FakeEngine;
 use end_to_end::nginx::Nginx;
 use end_to_end::process::Process;
 use end_to_end::{http, port, programs, wait, web};
@@ -253,6 +254,34 @@ fn a_reloaded_container_is_restarted_after_a_crash() {
             let state = container.inspect("{{.RestartCount}} {{.State.Status}}")?;
             (state == "1 running").then_some(()).ok_or(state)
         });
+    }
+}
+
+#[test]
+fn the_driver_docker_asks_the_engine_of_docker_host() {
+    let (fixture, engine) = (Fixture::new(muster()), FakeEngine::start());
+    let reload = "reload: {driver: docker, label: role=none}";
+    fixture.confdir.add("site", "/name", "text", reload);
+    let mut alone = fixture.agent().command();
+    alone.env("DOCKER_HOST", engine.address());
+    let mut up = Command::new(MUSTER);
+    up.args([
+        "up",
+        "--without=registrator",
+        "--docker-host",
+        &engine.address(),
+    ])
+    .args(["--endpoints", &fixture.store.endpoint(), "--confdir"])
+    .arg(fixture.confdir.path())
+    .arg("--data-dir")
+    .arg(fixture.confdir.path().join("data"));
+    for mut command in [alone, up] {
+        fixture.confdir.write("out/site", "old");
+        let before = engine.counts().lists;
+        let mut confd = Process::spawn("confd", &mut command);
+        confd.wait_line("no running container has the label", wait::LONG);
+        confd.kill();
+        assert!(engine.counts().lists > before, "{command:?}");
     }
 }
 

@@ -50,6 +50,8 @@ pub struct Defaults {
     pub check_cmd_timeout: Duration,
     /// Applies to `verify_cmd` too.
     pub reload_cmd_timeout: Duration,
+    /// The URL of the engine for the driver `docker`.
+    pub docker_host: String,
 }
 
 impl Default for Defaults {
@@ -67,6 +69,7 @@ impl Default for Defaults {
             check_cmd_timeout: Duration::from_secs(30),
             // A reload may start processes and wait for them, hence twice that.
             reload_cmd_timeout: Duration::from_secs(60),
+            docker_host: engine_client::DOCKER_HOST_DEFAULT.to_owned(),
         }
     }
 }
@@ -85,6 +88,8 @@ impl Defaults {
             splay,
             check_cmd_timeout,
             reload_cmd_timeout,
+            // It says nothing about the content.
+            docker_host: _,
         } = self;
         let rule = match prefix_rule {
             PrefixRule::Replace => "Replace",

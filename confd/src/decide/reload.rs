@@ -37,8 +37,8 @@ pub enum Driver {
         /// `name` or `name=value`.
         label: String,
         action: DockerAction,
-        /// The engine's socket.
-        socket: PathBuf,
+        /// The engine's URL.
+        host: String,
     },
     /// Sends an HTTP request, which must return a 2xx status.
     Http { url: String, method: String },

@@ -86,7 +86,7 @@ pub(crate) async fn await_service(driver: Driver) -> Option<Duration> {
             Driver::Systemd { unit, .. } if !systemd::is_absent(unit, BUSY_MAX).await => {
                 return None;
             }
-            Driver::Docker { label, socket, .. } if !docker::has_paused(label, socket).await => {
+            Driver::Docker { label, host, .. } if !docker::has_paused(label, host).await => {
                 return None;
             }
             _ => {}
@@ -110,8 +110,8 @@ async fn perform(
         Driver::Docker {
             label,
             action,
-            socket,
-        } => docker::reload(label, action, socket, limit).await,
+            host,
+        } => docker::reload(label, action, host, limit).await,
         Driver::Http { url, method } => http::request(method, url).await.map(drop),
         Driver::Nginx(settings) => process::nginx(settings, resource).await,
         Driver::HaproxyMaster {

@@ -151,6 +151,10 @@ pub struct Args {
     /// Timeout of reload_cmd; a resource can override it [default: 60s]
     #[arg(long, value_name = "TIME", env = "CONFD_RELOAD_CMD_TIMEOUT")]
     pub reload_cmd_timeout: Option<String>,
+    /// The container engine for the reload driver docker; a resource can override it [default:
+    /// unix:///var/run/docker.sock, else Podman's socket]
+    #[arg(long, value_name = "URL", env = "DOCKER_HOST")]
+    pub docker_host: Option<String>,
     /// Compare every file with its render this often; 0 turns it off [default: 600s]
     #[arg(long, value_name = "TIME", env = "CONFD_INTERVAL")]
     pub interval: Option<String>,

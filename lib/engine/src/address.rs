@@ -34,11 +34,27 @@ impl EngineTls {
             identity: file("cert.pem").zip(file("key.pem")),
         }
     }
+
+    /// The files for these values of `DOCKER_TLS_VERIFY` and `DOCKER_CERT_PATH`. As in Docker's tools, any text enables TLS.
+    #[must_use]
+    pub fn requested(verify: Option<&str>, folder: Option<PathBuf>) -> Option<Self> {
+        let home = || std::env::home_dir().unwrap_or_default().join(".docker");
+        let is_enabled = verify.is_some_and(|text| !text.is_empty());
+        is_enabled.then(|| Self::in_folder(&folder.unwrap_or_else(home)))
+    }
+
+    /// [`Self::requested`] by this process's variables.
+    #[must_use]
+    pub fn of_variables() -> Option<Self> {
+        let verify = std::env::var("DOCKER_TLS_VERIFY").ok();
+        let folder = std::env::var_os("DOCKER_CERT_PATH").map(PathBuf::from);
+        Self::requested(verify.as_deref(), folder)
+    }
 }
 
 impl Client {
     /// Creates a client for the engine at the URL `host`. Connects only when a request is sent.
-    pub(crate) fn open(
+    pub fn open(
         host: &str,
         tls: Option<&EngineTls>,
         ssh_config: Option<&Path>,

@@ -32,8 +32,8 @@ use crate::rules::labels::split_tags;
 use crate::rules::routes::{AllowedRoutes, Context, EntryPoints, LabelKinds};
 use crate::rules::template::{self, Filter};
 pub use args::Args;
-pub use engine::{DOCKER_HOST_DEFAULT, EngineEndpoint, default_host};
-pub use engine_client::EngineTls;
+pub use engine::EngineEndpoint;
+pub use engine_client::{DOCKER_HOST_DEFAULT, EngineTls, default_host};
 pub use error::ConfigError;
 pub(crate) use file::NAMES as FILE_KEYS;
 use file::read_file;
@@ -219,16 +219,8 @@ impl Config {
             let socket = config.docker_host.trim_start_matches("unix://");
             config.searches_engine = !std::path::Path::new(socket).exists();
         }
-        // Any non-empty value enables it, as in Docker's tools.
-        if args
-            .docker_tls_verify
-            .as_ref()
-            .is_some_and(|text| !text.is_empty())
-        {
-            let home = || std::env::home_dir().unwrap_or_default().join(".docker");
-            let folder = args.docker_cert_path.clone().unwrap_or_else(home);
-            config.docker_tls = Some(EngineTls::in_folder(&folder));
-        }
+        config.docker_tls =
+            EngineTls::requested(args.docker_tls_verify.as_deref(), args.docker_cert_path);
         config.docker_ssh_config = args.docker_ssh_config;
         // For gliderlabs registrator 0 means "not set", and existing command lines spell it out.
         let is_set = |text: &String| registry.is_none() || text != "0";

@@ -546,6 +546,7 @@ pub(crate) fn confd(
         connection: connection.clone(),
         confdir: Some(args.confdir.clone()),
         listen: args.confd_listen.clone(),
+        docker_host: args.docker_host.clone(),
         state_dir: Some(data_dir.join("confd")),
         certificates: args.certificates.clone(),
         routes: args.route_defaults.clone(),

@@ -86,7 +86,7 @@ impl Fields<'_> {
                 .for_each(|key| *key = original::normalize_env_key(key));
         }
         let (vars, written_numbers) = self.vars()?;
-        let (reload_cmd, reload) = (self.command("reload_cmd")?, self.reload()?);
+        let (reload_cmd, reload) = (self.command("reload_cmd")?, self.reload(defaults)?);
         let interval = default_interval(reload.as_ref(), reload_cmd.as_deref());
         Ok(Resource {
             name: stem(self.file).to_owned(),

@@ -9,11 +9,11 @@ use syntax::spelling;
 
 use super::ResourceError;
 use super::fields::Fields;
+use crate::decide::defaults::Defaults;
 use crate::decide::reload::{self, DockerAction, Driver, NginxSettings};
 
 /// Debian's default.
 const NGINX_PID: &str = "/run/nginx.pid";
-const DOCKER_SOCKET: &str = "/var/run/docker.sock";
 /// 10 s is enough for nginx to load thousands of certificates, and still reports a failure promptly.
 const PROOF_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -25,7 +25,7 @@ struct Table<'a> {
 }
 
 impl Fields<'_> {
-    pub(super) fn reload(&self) -> Result<Option<Driver>, ResourceError> {
+    pub(super) fn reload(&self, defaults: &Defaults) -> Result<Option<Driver>, ResourceError> {
         let map = match self.map.get("reload") {
             None | Some(Value::Null) => return Ok(None),
             Some(Value::Object(map)) => map,
@@ -41,7 +41,7 @@ impl Fields<'_> {
             known: vec!["driver"],
         };
         let name = table.required("driver")?;
-        let driver = table.driver(&name)?;
+        let driver = table.driver(&name, defaults)?;
         table.reject_unknown()?;
         let falls_back = matches!(driver, Driver::HaproxyRuntime { master: None, .. });
         match (self.command("reload_cmd")?.is_some(), falls_back) {
@@ -95,7 +95,7 @@ fn is_url(text: &str) -> bool {
 }
 
 impl Table<'_> {
-    fn driver(&mut self, name: &str) -> Result<Driver, ResourceError> {
+    fn driver(&mut self, name: &str, defaults: &Defaults) -> Result<Driver, ResourceError> {
         Ok(match name {
             "signal" => Driver::Signal {
                 pid_file: self.required_path("pid_file")?,
@@ -115,7 +115,10 @@ impl Table<'_> {
                     "restart" => DockerAction::Restart,
                     _ => DockerAction::Signal(self.signal()?.unwrap_or("HUP").to_owned()),
                 },
-                socket: self.path("socket")?.unwrap_or_else(|| DOCKER_SOCKET.into()),
+                host: match self.path("socket")? {
+                    Some(socket) => format!("unix://{}", socket.display()),
+                    None => defaults.docker_host.clone(),
+                },
             },
             "http" => Driver::Http {
                 url: match self.required("url")? {
@@ -248,7 +251,6 @@ impl Table<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::decide::defaults::Defaults;
     use crate::decide::resource::{Resource, parse};
 
     fn read(more: &str) -> Result<Resource, ResourceError> {
@@ -288,7 +290,7 @@ mod tests {
                 Driver::Docker {
                     label: "role=lb".to_owned(),
                     action: DockerAction::Signal("HUP".to_owned()),
-                    socket: path(DOCKER_SOCKET),
+                    host: "unix:///var/run/docker.sock".to_owned(),
                 },
             ),
             (
@@ -296,7 +298,7 @@ mod tests {
                 Driver::Docker {
                     label: "a".to_owned(),
                     action: DockerAction::Restart,
-                    socket: path("/d"),
+                    host: "unix:///d".to_owned(),
                 },
             ),
             (

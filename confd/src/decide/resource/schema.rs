@@ -208,7 +208,10 @@ fn settings(driver: &str) -> (usize, Vec<(&'static str, Value)>) {
                 ("signal", signal()),
                 (
                     "socket",
-                    path("Socket of the Docker engine", "/var/run/docker.sock"),
+                    path(
+                        "Socket of the engine, in place of --docker-host",
+                        "/var/run/docker.sock",
+                    ),
                 ),
             ],
         ),

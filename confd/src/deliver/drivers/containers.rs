@@ -21,7 +21,7 @@ pub(crate) async fn container_warnings(
     let Driver::Docker {
         label,
         action,
-        socket,
+        host,
     } = driver
     else {
         return Vec::new();
@@ -32,7 +32,7 @@ pub(crate) async fn container_warnings(
         return Vec::new();
     }
     let mut found = Vec::new();
-    for container in docker::inspect(label, socket, INSPECT_TIMEOUT)
+    for container in docker::inspect(label, host, INSPECT_TIMEOUT)
         .await
         .unwrap_or_default()
     {

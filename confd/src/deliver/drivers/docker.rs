@@ -1,11 +1,10 @@
 //! The `docker` reload driver, which signals or restarts the containers with a label,
 //! and confd's other calls to the engine.
 
-use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use engine_client::query_parameters::{KillContainerOptions, TopOptions};
-use engine_client::{Client, Error, Listed, within};
+use engine_client::{Client, EngineTls, Error, Listed, within};
 
 use super::container_signal;
 use super::handlers::{Handlers, await_handler};
@@ -21,14 +20,16 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) async fn reload(
     label: &str,
     action: &DockerAction,
-    socket: &Path,
+    host: &str,
     timeout: Duration,
 ) -> Result<(), Fault> {
-    let client = Client::socket(socket);
+    let client = open(host).map_err(|reason| {
+        fault_with_hint(reason, "check --docker-host and DOCKER_HOST").unheard()
+    })?;
     let listed = list(&client, label).await;
     let (mut has_running, mut paused) = (false, None);
     let mut refusal = None;
-    for container in listed.map_err(|error| engine_fault(socket, &error))? {
+    for container in listed.map_err(|error| engine_fault(host, &error))? {
         let id = container.id.as_str();
         // The list lags behind a start, whose process may have read the old file already. An inspection waits for the start.
         let inspected = within(RESPONSE_TIMEOUT, client.inspect(id)).await;
@@ -85,7 +86,7 @@ pub(super) async fn reload(
                     cause(&error)
                 )));
             }
-            Err(error) => return Err(engine_fault(socket, &error)),
+            Err(error) => return Err(engine_fault(host, &error)),
         }
     }
     if let Some(refusal) = refusal {
@@ -101,9 +102,17 @@ pub(super) async fn reload(
     Ok(())
 }
 
-fn engine_fault(socket: &Path, error: &Error) -> Fault {
+fn open(host: &str) -> Result<Client, String> {
+    Client::open(host, EngineTls::of_variables().as_ref(), None)
+}
+
+fn engine_fault(host: &str, error: &Error) -> Fault {
     let fault = fault_with_hint(
-        format!("Docker at {}: {}", socket.display(), cause(error)),
+        format!(
+            "Docker at {}: {}",
+            host.trim_start_matches("unix://"),
+            cause(error)
+        ),
         "check that Docker is running and that confd may access its socket",
     );
     if engine_client::connect_error(error).is_some() {
@@ -132,8 +141,11 @@ async fn list(client: &Client, label: &str) -> Result<Vec<Listed>, Error> {
 }
 
 /// Whether a container with the label is paused.
-pub(super) async fn has_paused(label: &str, socket: &Path) -> bool {
-    let listed = list(&Client::socket(socket), label).await;
+pub(super) async fn has_paused(label: &str, host: &str) -> bool {
+    let Ok(client) = open(host) else {
+        return false;
+    };
+    let listed = list(&client, label).await;
     let mut containers = listed.iter().flatten();
     containers.any(|container| container.state.as_deref() == Some("paused"))
 }
@@ -169,10 +181,10 @@ async fn processes(client: &Client, id: &str) -> Vec<Handlers> {
 /// within `limit`.
 pub(crate) async fn inspect(
     label: &str,
-    socket: &Path,
+    host: &str,
     limit: Duration,
 ) -> Option<Vec<serde_json::Value>> {
-    let client = Client::socket(socket);
+    let client = open(host).ok()?;
     let listed = within(limit, client.labelled(&[label.to_owned()], false)).await;
     let mut found = Vec::new();
     for container in listed.ok()? {
@@ -185,8 +197,8 @@ pub(crate) async fn inspect(
 }
 
 /// Starts those of the containers that have exited. The caller sees a failure when it looks at them again.
-pub(crate) async fn start(ids: &[String], socket: &Path) {
-    let client = Client::socket(socket);
+pub(crate) async fn start(ids: &[String], host: &str) {
+    let Ok(client) = open(host) else { return };
     for id in ids {
         let _ = within(RESPONSE_TIMEOUT, client.library.start_container(id, None)).await;
     }
@@ -229,14 +241,15 @@ mod tests {
             ];
             serving(accept, &answers)
         });
+        let host = format!("unix://{}", socket.display());
         let hup = DockerAction::Signal("HUP".to_owned());
-        reload("role=lb", &hup, &socket, RESPONSE_TIMEOUT)
+        reload("role=lb", &hup, &host, RESPONSE_TIMEOUT)
             .await
             .unwrap();
-        reload("role=lb", &hup, &socket, RESPONSE_TIMEOUT)
+        reload("role=lb", &hup, &host, RESPONSE_TIMEOUT)
             .await
             .unwrap();
-        let error = reload("role=lb", &DockerAction::Restart, &socket, RESPONSE_TIMEOUT)
+        let error = reload("role=lb", &DockerAction::Restart, &host, RESPONSE_TIMEOUT)
             .await
             .unwrap_err();
         assert!(error.message.contains("status 500"), "{}", error.message);

@@ -75,8 +75,8 @@ async fn handle(reload: &Reload) -> Option<Handle<'_>> {
             Driver::HaproxyRuntime { socket, .. } => return Some(Handle::Socket(socket, false)),
             Driver::Nginx(settings) => Some(named_in(&settings.pid_file)),
             Driver::Signal { pid_file, .. } => Some(named_in(pid_file)),
-            Driver::Docker { label, socket, .. } => {
-                let containers = docker::inspect(label, socket, INSPECT_TIMEOUT).await;
+            Driver::Docker { label, host, .. } => {
+                let containers = docker::inspect(label, host, INSPECT_TIMEOUT).await;
                 let pids = containers
                     .iter()
                     .flatten()

@@ -1,4 +1,4 @@
-//! Resolves the defaults for resources: key prefix, debounce times and command timeouts.
+//! Resolves the defaults for resources: key prefix, debounce times, command timeouts and the engine.
 
 use std::time::Duration;
 
@@ -31,6 +31,12 @@ fn limit(
 ) -> Result<Duration, ConfigError> {
     let limit = duration(option, given, default)?;
     Ok(if limit.is_zero() { NO_LIMIT } else { limit })
+}
+
+/// A registrator in the same process may have the engine `none`, or a list of `NODE=URL`.
+fn is_one_url(text: &str) -> bool {
+    let parts = text.split_once("://");
+    parts.is_some_and(|(scheme, rest)| !scheme.contains('=') && !rest.contains("://"))
 }
 
 impl Args {
@@ -71,6 +77,9 @@ impl Args {
                 ),
                 defaults.reload_cmd_timeout,
             )?,
+            docker_host: (self.docker_host.clone())
+                .filter(|text| is_one_url(text))
+                .unwrap_or_else(engine_client::default_host),
         })
     }
 

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::net::IpAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,8 +48,8 @@ pub(in crate::daemon::run) struct Service {
     open: BTreeSet<u16>,
     /// The resources with a verification, each with the secrets that its errors may quote.
     verified: Vec<(Arc<Resource>, Secrets)>,
-    /// For each driver `docker`: its label and socket, and the ids of the containers that ran.
-    labelled: BTreeSet<(String, PathBuf, Vec<String>)>,
+    /// For each driver `docker`: its label and engine, and the ids of the containers that ran.
+    labelled: BTreeSet<(String, String, Vec<String>)>,
     /// The ids of those that answered confd before the change.
     reached: BTreeSet<String>,
 }
@@ -77,16 +76,16 @@ impl Service {
                     Some(Driver::Docker {
                         label,
                         action,
-                        socket,
+                        host,
                     }),
                     _,
                 ) => {
-                    let running = drivers::inspect(label, socket, ENGINE_TIMEOUT).await;
+                    let running = drivers::inspect(label, host, ENGINE_TIMEOUT).await;
                     let running = running.ok_or_else(|| {
                         format!(
                             "{}: {SILENT_ENGINE} at {}",
                             resource.dest.display(),
-                            socket.display()
+                            host.trim_start_matches("unix://")
                         )
                     })?;
                     service.reached.extend(reached(&running).await);
@@ -100,9 +99,7 @@ impl Service {
                             .filter(|_| *action == DockerAction::Restart)
                             .cloned(),
                     );
-                    service
-                        .labelled
-                        .insert((label.clone(), socket.clone(), ids));
+                    service.labelled.insert((label.clone(), host.clone(), ids));
                     false
                 }
                 (Some(Driver::Systemd { action, .. }), _) => action != "reload",
@@ -175,14 +172,14 @@ impl Service {
         if self.was_listening && listeners::of_descendants().is_empty() {
             return Readiness::Waiting("the --exec service listens on no port".to_owned());
         }
-        for (label, socket, ids) in &self.labelled {
-            let Some(running) = drivers::inspect(label, socket, ENGINE_TIMEOUT).await else {
+        for (label, host, ids) in &self.labelled {
+            let Some(running) = drivers::inspect(label, host, ENGINE_TIMEOUT).await else {
                 return Readiness::Waiting(SILENT_ENGINE.to_owned());
             };
             if running.len() < ids.len() {
                 // The driver reaches only running containers, so it cannot bring back one that the values have ended.
                 if is_returning {
-                    drivers::start(ids, socket).await;
+                    drivers::start(ids, host).await;
                 }
                 return Readiness::Dead(format!("a container with the label {label} has exited"));
             }
