@@ -221,15 +221,25 @@ fn a_reloaded_container_is_restarted_after_a_crash() {
     let plain = start("--restart=always");
     let with_signal = start("--restart=always --stop-signal=SIGTERM");
     let unless_stopped = start("--restart=unless-stopped --stop-signal=SIGTERM");
-    let await_reload = |container: &end_to_end::docker::Container| {
-        wait::until("the reload", wait::LONG, || {
-            let logs = container.logs();
-            logs.contains("reloaded").then_some(()).ok_or(logs)
-        });
+    let without_shell = Spec::web(&role)
+        .label("role", &role)
+        .label("SERVICE_IGNORE", "true");
+    let without_shell = web::start_with(&engine, &without_shell.option("--restart=unless-stopped"));
+    let await_reloads = |counts: [usize; 3]| {
+        for (container, count) in [&plain, &with_signal, &unless_stopped]
+            .into_iter()
+            .zip(counts)
+        {
+            wait::until("the reload", wait::LONG, || {
+                let logs = container.logs();
+                let reloads = logs.matches("reloaded").count();
+                (reloads >= count).then_some(()).ok_or(logs)
+            });
+        }
     };
     fixture.put("/name", "x");
 
-    // Without a view of the processes, only the engine can send the signal.
+    // Without a view of the processes, only the engine or a shell in the container can send the signal.
     let confd = fixture.agent().command();
     let mut hidden = programs::as_root("unshare");
     hidden
@@ -238,15 +248,16 @@ fn a_reloaded_container_is_restarted_after_a_crash() {
         .args(confd.get_args());
     let mut hidden = Process::spawn("confd", &mut hidden);
     hidden.wait_line("--stop-signal", wait::LONG);
-    await_reload(&with_signal);
-    assert!(!(plain.logs() + &unless_stopped.logs()).contains("reloaded"));
+    await_reloads([1; 3]);
     assert_eq!(fixture.confdir.rendered("site").as_deref(), Some("x"));
     hidden.kill();
+    drop(without_shell);
 
+    let earlier = [&plain, &with_signal, &unless_stopped]
+        .map(|container| container.logs().matches("reloaded").count());
     fixture.put("/name", "y");
     let _agent = fixture.agent().started();
-    await_reload(&plain);
-    await_reload(&unless_stopped);
+    await_reloads(earlier.map(|count| count + 1));
     for container in [plain, with_signal, unless_stopped] {
         let pid = container.inspect("{{.State.Pid}}").expect("its process");
         end_to_end::process::kill_by_pid(pid.parse().expect("a number"));

@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bollard::errors::Error;
+use bollard::exec::StartExecResults;
+use bollard::models::ExecConfig;
 use bollard::{API_DEFAULT_VERSION, BollardRequest, Docker};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -131,6 +133,24 @@ impl Client {
     /// `stopped`, and drops the fields that it does not know.
     pub async fn inspect(&self, id: &str) -> Result<serde_json::Value, Error> {
         self.json(&format!("/containers/{id}/json")).await
+    }
+
+    /// Runs a command with `/bin/sh` in a container, and returns its exit status; `None` if it has not ended.
+    pub async fn shell(&self, id: &str, command: &str) -> Result<Option<i64>, Error> {
+        let request = ExecConfig {
+            cmd: Some(["/bin/sh", "-c", command].map(str::to_owned).into()),
+            attach_stdout: Some(true),
+            attach_stderr: Some(true),
+            ..ExecConfig::default()
+        };
+        let created = self.library.create_exec(id, request).await?;
+        // Discard the output; it ends when the command exits.
+        if let StartExecResults::Attached { mut output, .. } =
+            self.library.start_exec(&created.id, None).await?
+        {
+            while output.next().await.transpose()?.is_some() {}
+        }
+        Ok(self.library.inspect_exec(&created.id).await?.exit_code)
     }
 
     /// Has no timeout. A path without a version gets the engine's own.

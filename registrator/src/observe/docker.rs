@@ -18,8 +18,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use agent::clock::unix_nanos;
-use engine_client::exec::StartExecResults;
-use engine_client::models::ExecConfig;
 use engine_client::query_parameters::{InspectImageOptions, StopContainerOptionsBuilder};
 use engine_client::{Client, Dialer, Error, PING_TIMEOUT, is_not_found, version_warning};
 use futures::StreamExt;
@@ -283,23 +281,8 @@ impl Engine {
 
     /// Runs a shell command in a container. Fails unless it exits with 0.
     pub(crate) async fn exec(&self, id: &str, command: &str) -> Result<(), String> {
-        let response = self.call(async |client| {
-            let request = ExecConfig {
-                cmd: Some(["/bin/sh", "-c", command].map(str::to_owned).into()),
-                attach_stdout: Some(true),
-                attach_stderr: Some(true),
-                ..ExecConfig::default()
-            };
-            let created = client.library.create_exec(id, request).await?;
-            // Discard the output; it ends when the command exits.
-            if let StartExecResults::Attached { mut output, .. } =
-                client.library.start_exec(&created.id, None).await?
-            {
-                while output.next().await.transpose()?.is_some() {}
-            }
-            client.library.inspect_exec(&created.id).await
-        });
-        match response.await.map(|found| found.exit_code) {
+        let response = self.call(async |client| client.shell(id, command).await);
+        match response.await {
             Ok(Some(0)) => Ok(()),
             // The statuses of a shell, and of the engine, for a program that does not start.
             Ok(Some(status @ (126 | 127))) => Err(format!(

@@ -2,6 +2,9 @@
 //! container down after its next crash: Podman always, and Docker unless the container has a stop signal and another policy than
 //! `unless-stopped`.
 
+use std::time::Duration;
+
+use engine_client::{Client, within};
 use rustix::process::{Pid, kill_process, test_kill_process};
 use serde_json::Value;
 
@@ -10,6 +13,10 @@ use crate::decide::agent::Fault;
 
 const SEE_PROCESSES: &str =
     "run confd as root in the host's PID namespace (`--pid host`), or use `action: restart`";
+/// 10 s: `kill` returns at once, but a busy engine is slow to start it.
+const SHELL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The status of a shell that was killed because the signal has ended its container.
+const KILLED: i64 = 137;
 
 /// Sends the signal to the main process of a container that has a restart policy. Returns false if the engine must send it.
 /// `container` is the engine's description, or null.
@@ -37,10 +44,26 @@ pub(super) fn send(container: &Value, signal: &str, is_podman: bool) -> Result<b
         .unwrap_or_default()
         .trim_start_matches('/');
     let text = format!(
-        "container {name} is not reloaded, because a signal from the engine would cancel its restart policy"
+        "container {name} is not reloaded: a signal from the engine would cancel its restart policy, and no /bin/sh in it could send one"
     );
     // The container has not rejected the file.
     Err(fault_with_hint(text, &hint).unheard())
+}
+
+/// Lets a shell in the container send the signal that [`send`] has refused. Returns whether that has worked.
+pub(super) async fn send_from_inside(client: &Client, container: &Value, signal: &str) -> bool {
+    let Some(id) = container["Id"].as_str().filter(|_| has_own_pids(container)) else {
+        return false;
+    };
+    let command = format!("kill -s {signal} 1");
+    let status = within(SHELL_TIMEOUT, client.shell(id, &command)).await;
+    matches!(status, Ok(Some(0 | KILLED)))
+}
+
+/// Otherwise process 1 is that of the host or of another container. Podman writes `private` for Docker's empty text.
+fn has_own_pids(container: &Value) -> bool {
+    let mode = container["HostConfig"]["PidMode"].as_str();
+    matches!(mode, Some("" | "private"))
 }
 
 /// The container's main process, if confd may signal it. In another PID namespace, its number belongs to a process outside the
@@ -58,6 +81,20 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_shell_signals_process_1_only_in_the_container_s_own_namespace() {
+        for (mode, expected) in [
+            (json!(""), true),
+            (json!("private"), true),
+            (json!("host"), false),
+            (json!("container:abc"), false),
+            (Value::Null, false),
+        ] {
+            let container = json!({"HostConfig": {"PidMode": mode}});
+            assert_eq!(has_own_pids(&container), expected, "{container}");
+        }
+    }
 
     /// The process exists, but is not the container's.
     #[test]

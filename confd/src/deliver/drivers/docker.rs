@@ -58,6 +58,14 @@ pub(super) async fn reload(
                     await_handler(number, age, timeout, || processes(&client, id)).await;
                 }
                 let sent = container_signal::send(&inspected, signal, client.is_podman());
+                if sent.is_err()
+                    && Box::pin(container_signal::send_from_inside(
+                        &client, &inspected, signal,
+                    ))
+                    .await
+                {
+                    continue;
+                }
                 if !matches!(sent, Ok(false)) {
                     // The other containers still get their reload.
                     refusal = refusal.or(sent.err());
