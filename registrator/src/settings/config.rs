@@ -290,12 +290,12 @@ impl Config {
             }
             config.rules.custom_layouts.push(own);
         }
-        if let Some(text) = args.gate {
+        if let Some(text) = args.selection.gate {
             let policy = text.parse();
             config.rules.gate.policy =
                 policy.map_err(|_| invalid("gate", &text, "off, wait or mark"))?;
         }
-        if let Some(text) = args.gate_timeout {
+        if let Some(text) = args.selection.gate_timeout {
             let timeout = syntax::duration::parse_setting_ms(&text);
             let expected = "a duration such as 10s";
             config.rules.gate.timeout_ms =
@@ -357,7 +357,7 @@ impl Config {
             .unwrap_or_default();
         config.takeover = args.takeover;
         config.cleanup = args.cleanup;
-        config.rules.scripts = args.allow_scripts;
+        config.rules.scripts = args.selection.allow_scripts;
         let expected = "host names such as shop.example.com,*.internal, or none";
         let allowed = |text: String| {
             AllowedRoutes::parse(&text).map_err(|_| invalid("routes", &text, expected))

@@ -43,6 +43,8 @@ const HEADINGS: [(&str, &[&str]); 5] = [
             "explicit",
             "opt-in",
             "filter",
+            "gate",
+            "scripts",
             "network",
             "prefer",
             "interface",

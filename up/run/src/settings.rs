@@ -62,6 +62,10 @@ pub struct Args {
     #[arg(long, value_name = "URL", env = "DOCKER_HOST")]
     pub(crate) docker_host: Option<String>,
 
+    /// ssh(1) configuration file with which the registrator reaches an ssh:// engine [default: the user's]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) docker_ssh_config: Option<PathBuf>,
+
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,
 
@@ -84,6 +88,10 @@ pub struct Args {
     /// Form of keys and values: native (JSON records) or registrator (ip:port) [default: native]
     #[arg(long, value_name = "LAYOUT")]
     pub(crate) layout: Option<String>,
+
+    /// Custom layout, '<key> = <value>', both templates over the record; may be repeated
+    #[arg(long, value_name = "TEMPLATE")]
+    pub(crate) layout_template: Vec<String>,
 
     /// How long registrations outlive this process, such as 15s [default: 30s]
     #[arg(long, value_name = "TIME")]
@@ -454,10 +462,14 @@ pub(crate) fn registrator(
 pub(crate) fn registrator_flags(args: &Args, connection: &ConnectionArgs) -> registrator::Args {
     registrator::Args {
         docker_host: args.docker_host.clone(),
+        docker_tls_verify: std::env::var("DOCKER_TLS_VERIFY").ok(),
+        docker_cert_path: std::env::var_os("DOCKER_CERT_PATH").map(PathBuf::from),
+        docker_ssh_config: args.docker_ssh_config.clone(),
         connection: connection.clone(),
         node: args.node.clone(),
         ttl: args.ttl.clone(),
         layout: args.layout.iter().cloned().collect(),
+        layout_template: args.layout_template.clone(),
         ip: args.ip.clone(),
         selection: args.selection.clone(),
         routes: args.routes.clone(),
@@ -630,11 +642,13 @@ mod tests {
     }
 
     #[test]
-    fn the_registrator_gets_the_flags_that_choose_containers_and_addresses() {
+    fn the_registrator_gets_the_flags_that_its_manual_names() {
         let flags = "--opt-in --explicit --filter true --services s.yaml --network front --prefer 10.0.0.0/8 \
-                     --interface eth1 --family ipv6 --use-ip-from-label ip";
+                     --interface eth1 --family ipv6 --use-ip-from-label ip --gate mark --gate-timeout 5s --allow-scripts \
+                     --docker-ssh-config ssh";
+        let template = "--layout-template=/own/{{ id }} = {{ port }}";
         let matches = |command: clap::Command| {
-            command.get_matches_from(std::iter::once("muster").chain(flags.split(' ')))
+            command.get_matches_from(["muster", template].into_iter().chain(flags.split(' ')))
         };
         let up = matches(Args::augment_args(clap::Command::new("up")));
         let up = Args::from_arg_matches(&up).unwrap();
@@ -642,9 +656,10 @@ mod tests {
         let alone = matches(registrator::Args::augment_args(clap::Command::new("alone")));
         let alone = registrator::Args::from_arg_matches(&alone).unwrap();
         let alone = RegistratorConfig::resolve(&alone).unwrap();
-        assert_eq!(up.rule_settings.len(), 8, "{:?}", up.rule_settings);
+        assert_eq!(up.rule_settings.len(), 12, "{:?}", up.rule_settings);
         assert_eq!(up.rules, alone.rules);
         assert_eq!(up.interface.as_deref(), Some("eth1"));
+        assert_eq!(up.docker_ssh_config, Some("ssh".into()));
         assert_eq!(up.services, Some("s.yaml".into()));
     }
 }

@@ -56,14 +56,6 @@ pub struct Args {
     /// Key prefix of the native and registrator layouts [default: /services]
     #[arg(long, value_name = "PATH")]
     pub prefix: Option<String>,
-    /// How to use a container's HEALTHCHECK: off (ignore it), wait (register while healthy) or mark (register with its
-    /// state); the label muster.gate overrides this [default: wait]
-    #[arg(long, value_name = "POLICY")]
-    pub gate: Option<String>,
-    /// Longest wait for a health check's first result before the container counts as healthy; label
-    /// muster.gate.timeout for one container [default: as long as the engine waits]
-    #[arg(long, value_name = "TIME")]
-    pub gate_timeout: Option<String>,
     /// Name of this host in keys and records [default: the engine's host name]
     #[arg(long, value_name = "NAME")]
     pub node: Option<String>,
@@ -114,9 +106,6 @@ pub struct Args {
     /// TTL, unless it is removed) [default: always]
     #[arg(long, value_name = "WHEN")]
     pub deregister: Option<String>,
-    /// Let label muster.check.script run commands on this host
-    #[arg(long)]
-    pub allow_scripts: bool,
     /// Host names that containers may claim with route labels, such as shop.example.com,*.internal; "none" disables
     /// routes [default: any]
     #[arg(long, value_name = "HOSTS", env = "MUSTER_ROUTES")]

@@ -15,8 +15,8 @@ const STRING_FLAGS: [Setting<Option<String>>; 18] = [
     ("deregister", |a| &mut a.deregister),
     ("family", |a| &mut a.selection.family),
     ("filter", |a| &mut a.selection.filter),
-    ("gate", |a| &mut a.gate),
-    ("gate-timeout", |a| &mut a.gate_timeout),
+    ("gate", |a| &mut a.selection.gate),
+    ("gate-timeout", |a| &mut a.selection.gate_timeout),
     ("interface", |a| &mut a.selection.interface),
     ("ip", |a| &mut a.ip),
     ("labels", |a| &mut a.labels),
@@ -33,7 +33,7 @@ const STRING_FLAGS: [Setting<Option<String>>; 18] = [
 ];
 
 const BOOL_FLAGS: [Setting<bool>; 4] = [
-    ("allow-scripts", |a| &mut a.allow_scripts),
+    ("allow-scripts", |a| &mut a.selection.allow_scripts),
     ("explicit", |a| &mut a.selection.explicit),
     ("internal", |a| &mut a.internal),
     ("opt-in", |a| &mut a.selection.opt_in),

@@ -15,6 +15,17 @@ pub struct SelectionArgs {
     /// 'compose.project == "shop" and labels.tier == "front"'
     #[arg(long, value_name = "EXPRESSION")]
     pub filter: Option<String>,
+    /// How to use a container's HEALTHCHECK: off (ignore it), wait (register while healthy) or mark (register with its
+    /// state); the label muster.gate overrides this [default: wait]
+    #[arg(long, value_name = "POLICY")]
+    pub gate: Option<String>,
+    /// Longest wait for a health check's first result before the container counts as healthy; label
+    /// muster.gate.timeout for one container [default: as long as the engine waits]
+    #[arg(long, value_name = "TIME")]
+    pub gate_timeout: Option<String>,
+    /// Let label muster.check.script run commands on this host
+    #[arg(long)]
+    pub allow_scripts: bool,
     /// YAML file with static services, read again at every resync, by default each minute
     #[arg(long, value_name = "FILE")]
     pub services: Option<PathBuf>,
