@@ -88,6 +88,30 @@ fn a_job_without_an_instance_is_not_in_the_published_status() {
 }
 
 #[test]
+fn doctor_warns_of_a_script_check_until_muster_up_may_run_it() {
+    let engine = FakeEngine::start();
+    let mut host = host_on(&engine, &["--without=confd", "--internal"]);
+    let labels = json!({"muster.check.script": "false", "muster.check.fall": "1"});
+    start(&engine, 1, container(1, "checked", labels));
+    let doctor = format!("doctor --docker-host {}", engine.address());
+    let warning = "WARN   containers   the muster.check.script of checked on h1 does not run";
+    await_text(&host, &doctor, warning);
+    await_text(&host, "ctl get --prefix /services/", r#""state":"up""#);
+
+    host.stop();
+    host.flags
+        .extend(["--allow-scripts", "--gate=mark"].map(str::to_owned));
+    host.start();
+    await_text(&host, "ctl get --prefix /services/", r#""state":"down""#);
+    wait::until("the warning to end", wait::LONG, || {
+        let status = host.get(STATUS_KEY);
+        (status.contains(r#""allow-scripts""#) && !status.contains("refused_scripts"))
+            .then_some(())
+            .ok_or(status)
+    });
+}
+
+#[test]
 fn a_drain_goes_with_its_container_unless_it_can_still_apply_or_expires() {
     let engine = FakeEngine::start();
     let host = host_on(&engine, &["--without=confd", "--internal"]);

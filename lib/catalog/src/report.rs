@@ -38,6 +38,9 @@ pub struct Report {
     /// The containers of instances that can write to a volume, and have no label `muster.single`.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub volumes: BTreeSet<String>,
+    /// The containers with a `muster.check.script` that does not run, because the registrator lacks `--allow-scripts`.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub refused_scripts: BTreeSet<String>,
     /// Whether callers or their users are left out.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub partial: bool,

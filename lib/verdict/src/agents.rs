@@ -1,8 +1,9 @@
 //! What the agents report as wrong: their own errors, and the files that confd cannot keep current.
 //! A file that may send requests to old addresses, lacks a protected service or shows a secret is a warning, and the rest are notes.
-//! A proxy that keeps ending is an error.
+//! A proxy that keeps ending is an error, and a health check that may not run is a warning.
 
-use catalog::agent::{Agent, Confd, Failure, LEFT_OUT_MAX, Protected, Resource, line};
+use catalog::agent::{Agent, Confd, Failure, LEFT_OUT_MAX, Protected, Registrator, Resource, line};
+use catalog::report::ENTRIES_MAX;
 use catalog::usage::grant_of_status;
 
 use crate::{Finding, Kind, Severity};
@@ -39,6 +40,9 @@ pub fn findings(key: &str, agent: &Agent) -> Vec<Finding> {
         ..Finding::of(Kind::Agent, &format!("{node}/{name}"))
     };
     let mut found: Vec<Finding> = error.iter().map(note).collect();
+    if let Agent::Registrator(registrator) = agent {
+        found.extend(refused_scripts(registrator));
+    }
     let Agent::Confd(confd) = agent else {
         return found;
     };
@@ -62,6 +66,20 @@ pub fn findings(key: &str, agent: &Agent) -> Vec<Finding> {
         }
     }
     found
+}
+
+fn refused_scripts(registrator: &Registrator) -> impl Iterator<Item = Finding> {
+    let reports = registrator.report.iter();
+    let containers = reports.flat_map(|report| &report.refused_scripts);
+    containers.take(ENTRIES_MAX).map(|container| {
+        let (host, container) = (line(&registrator.node), line(container));
+        let text = format!(
+            "the muster.check.script of {container} on {host} does not run, so the container keeps its requests when it fails"
+        );
+        let hint = "start muster there with --allow-scripts, which lets every container's labels run commands on that host; or use \
+                    muster.check.exec";
+        Finding::warning("containers", text, hint).about("check", format!("{host}/{container}"))
+    })
 }
 
 fn crashing_proxies(confd: &Confd) -> impl Iterator<Item = Finding> {

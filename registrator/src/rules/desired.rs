@@ -422,7 +422,7 @@ fn decide(
         &record,
         (candidate, endpoint),
         &mut verdict.warnings,
-        &mut evaluation.unsupported,
+        evaluation,
     );
     if let Some(reason) = second_copy.or_else(|| draft.apply_check(&mut record, check.as_ref()?)) {
         evaluation.withhold_instance(&record, reason.check_state(), &reason);

@@ -85,6 +85,9 @@ impl Agent {
                 .any(|(tracked, profile)| profile.calls.is_some() || has_trouble(tracked));
         for (tracked, profile) in self.running() {
             self.report_instances(tracked, profile, &mut report);
+            if tracked.evaluation.has_refused_script && report.refused_scripts.len() < ENTRIES_MAX {
+                report.refused_scripts.insert(tracked.name.clone());
+            }
             if needs_neighbours {
                 tracked
                     .services()

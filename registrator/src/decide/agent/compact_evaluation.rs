@@ -30,6 +30,7 @@ pub(super) struct CompactEvaluation {
     /// Unsupported labels of other proxies.
     unsupported: Box<[String]>,
     pub(super) checks: Box<[Check]>,
+    pub(super) has_refused_script: bool,
     /// The policies and middlewares that the labels name; `None` if they name neither.
     pub(super) references: Option<Box<References>>,
     pub(super) withheld: Box<[Withheld]>,
@@ -89,6 +90,7 @@ impl From<Evaluation> for CompactEvaluation {
             warnings: evaluation.warnings.into(),
             unsupported: evaluation.unsupported.into(),
             checks: evaluation.checks.into(),
+            has_refused_script: evaluation.has_refused_script,
             references: (!evaluation.references.names.is_empty())
                 .then(|| Box::new(evaluation.references)),
             withheld: evaluation.withheld.into(),
@@ -234,6 +236,7 @@ impl CompactEvaluation {
             warnings: self.warnings.to_vec(),
             unsupported: self.unsupported.to_vec(),
             checks: self.checks.to_vec(),
+            has_refused_script: self.has_refused_script,
             references: self.references.as_deref().cloned().unwrap_or_default(),
             withheld: self.withheld.to_vec(),
             reserved: self.reserved.to_vec(),

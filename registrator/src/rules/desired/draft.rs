@@ -12,7 +12,7 @@ use catalog::record::{self, Origin, Proto, Record, State};
 use catalog::route::Route;
 use catalog::single::Holder;
 
-use super::{Candidate, Conditions, Rules, SkipReason};
+use super::{Candidate, Conditions, Evaluation, Rules, SkipReason};
 use crate::rules::address::Endpoint;
 use crate::rules::check::{Check, CheckSpec, ProbeOptions, ProxyCheck};
 use crate::rules::container::{Container, NetworkMode, Port};
@@ -307,12 +307,14 @@ impl Draft<'_> {
         record: &Record,
         (candidate, endpoint): (&Candidate, &Endpoint),
         warnings: &mut Vec<String>,
-        unsupported: &mut Vec<String>,
+        evaluation: &mut Evaluation,
     ) -> Option<Check> {
         if self.policy == Policy::Off {
             return None;
         }
         let settings = &candidate.settings;
+        evaluation.has_refused_script |=
+            !self.rules.scripts && settings.check.contains_key("script");
         let mut spec = CheckSpec::read(&settings.check, self.rules.scripts, warnings);
         if spec.is_none() && !service_check::has_consul(self.rules) {
             spec = service_check::spec(&settings.attributes, &settings.check, warnings);
@@ -327,7 +329,9 @@ impl Draft<'_> {
                     let text = format!(
                         "Traefik's healthcheck.port {number} is not published, so that health check does not run"
                     );
-                    unsupported.extend((!unsupported.contains(&text)).then_some(text));
+                    if !evaluation.unsupported.contains(&text) {
+                        evaluation.unsupported.push(text);
+                    }
                     return None;
                 }
             }

@@ -29,6 +29,8 @@ pub struct Evaluation {
     pub unsupported: Vec<String>,
     /// The health checks to run.
     pub checks: Vec<Check>,
+    /// Whether a port's check is a script, which the agent may not run.
+    pub has_refused_script: bool,
     pub references: References,
     /// The instances that a check keeps out of the registry.
     pub withheld: Vec<Withheld>,

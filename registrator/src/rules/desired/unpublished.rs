@@ -81,6 +81,7 @@ pub(super) fn add(
         .into_iter()
         .filter(|one| is_added(one.address));
     published.checks.extend(checks);
+    published.has_refused_script |= inside.has_refused_script;
     let withheld = inside
         .withheld
         .into_iter()
