@@ -3,6 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use catalog::timestamp::format_millis;
+use end_to_end::confdir::Confdir;
 use end_to_end::fake_engine::{self, FakeEngine};
 use end_to_end::process::Process;
 use end_to_end::{port, wait};
@@ -108,6 +109,48 @@ fn doctor_warns_of_a_script_check_until_muster_up_may_run_it() {
         (status.contains(r#""allow-scripts""#) && !status.contains("refused_scripts"))
             .then_some(())
             .ok_or(status)
+    });
+}
+
+#[test]
+fn doctor_names_a_guessed_port_and_the_labels_of_the_udp_recipe_select_another() {
+    let (engine, confdir) = (FakeEngine::start(), Confdir::new());
+    let recipes = include_str!("../../docs/guides/template-recipes.md");
+    let (_, recipe) = recipes.split_once("## TCP and UDP").expect("the recipe");
+    let block = |language: &str| {
+        let (_, rest) = recipe
+            .split_once(&format!("```{language}\n"))
+            .expect("a block");
+        rest.split_once("```").expect("its end").0
+    };
+    confdir.add("stream", "/services/", block("jinja"), "");
+    let folder = format!("--confdir={}", confdir.path().display());
+    let host = host_on(&engine, &[&folder, "--internal"]);
+    let resolver = |number: usize, labels: Value| {
+        let mut resolver = container(number, &format!("resolver-{number}"), labels);
+        resolver["Config"]["ExposedPorts"] = json!({"53/tcp": {}, "53/udp": {}, "80/tcp": {}});
+        resolver
+    };
+    start(&engine, 1, resolver(1, json!({"muster.name": "dns"})));
+    let note = "a template uses the service dns, which stands for its port 80, and not for 53, 53/udp; select the port with the label";
+    // On another host of a fleet, `doctor` does not see the container.
+    for engine in [&FakeEngine::start(), &engine] {
+        let doctor = format!("doctor --docker-host {}", engine.address());
+        await_text(&host, &doctor, note);
+        let text = run(&host, &doctor).unwrap_or_else(|text| text);
+        assert_eq!(text.matches("stands for its port").count(), 1, "{text}");
+    }
+
+    let labels = block("yaml")
+        .lines()
+        .filter_map(|line| line.trim().split_once(": "));
+    let labels = labels.map(|(name, value)| (name, value.trim_matches('"')));
+    start(&engine, 2, resolver(2, labels.collect()));
+    wait::until("the server", wait::LONG, || {
+        let text = confdir.rendered("stream").unwrap_or_default();
+        text.contains("server 172.30.0.4:53;")
+            .then_some(())
+            .ok_or(text)
     });
 }
 

@@ -197,6 +197,7 @@ async fn check_store(args: &Args, found: &mut Vec<Finding>) -> Vec<Finding> {
     let verdict = verdict::judge(&keys);
     let calls = verdict.findings.iter().filter(|one| one.kind == Kind::Call);
     let named = Vec::from_iter(calls.map(|one| one.service.clone()));
+    let guessed_ports = verdict.guessed_ports();
     let selected = services::check(&verdict, drains(globals).await, args.strict);
     let (warnings, notes): (Vec<_>, Vec<_>) = selected.into_iter().partition(Finding::is_warning);
     found.extend(Box::pin(engine::awaited(&args.docker_host, &keys, globals)).await);
@@ -223,7 +224,7 @@ async fn check_store(args: &Args, found: &mut Vec<Finding>) -> Vec<Finding> {
     found.extend(proxies::check(globals).await);
     found.extend(exposure::published_ports(&routed, &args.docker_host).await);
     found.extend(bridges);
-    let guesses = guesses::check(&args.docker_host, globals).await;
+    let guesses = guesses::check(&args.docker_host, globals, guessed_ports).await;
     found.extend([notes, guesses].concat());
     let lacks_space = |one: &Finding| {
         ["quota", "alarm", "disk"]

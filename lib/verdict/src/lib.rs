@@ -4,11 +4,13 @@
 //! `graph.rs` judges one call between services, `chain.rs` follows the calls of one service, and `services.rs` lists their faults.
 //! `traffic.rs` adds the clients' errors, `hosts.rs` the hosts and `agents.rs` the files. Each result is a [`Finding`].
 //! `names.rs` has the projects that wait for a name. `instances.rs` sums them up as the health of each instance and service.
+//! Only `muster doctor` asks for the notes of `guessed_ports.rs`.
 
 pub mod agents;
 mod chain;
 mod finding;
 mod graph;
+mod guessed_ports;
 pub mod hosts;
 mod instances;
 mod keys;

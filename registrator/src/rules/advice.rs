@@ -46,6 +46,8 @@ pub struct Surroundings<'a> {
     pub records: Option<&'a Records>,
     /// Those of them in which a confd renders instances. Empty if such a confd runs on the host itself.
     pub proxies: &'a [&'a Container],
+    /// The services whose guessed port the caller reports itself.
+    pub reported_services: &'a [String],
 }
 
 /// Records by their service's name as a DNS label, so that similar names are together.

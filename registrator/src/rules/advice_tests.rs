@@ -114,6 +114,7 @@ impl Case {
             containers: &self.others,
             records: Some(&records),
             proxies: &proxies.collect::<Vec<_>>(),
+            reported_services: &[],
         };
         let evaluation = evaluate(&self.container, &self.rules, State::Up, "");
         warnings(&self.container, &self.rules, &evaluation, surroundings)

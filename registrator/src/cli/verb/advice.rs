@@ -39,6 +39,8 @@ pub(super) struct Advisor {
     proxies: Vec<Container>,
     /// The agent may run with other flags than `rules` has.
     has_unknown_flags: bool,
+    /// See [`Surroundings::reported_services`].
+    reported_services: Vec<String>,
 }
 
 impl Advisor {
@@ -64,6 +66,7 @@ impl Advisor {
                 &rules.node,
             ),
             has_unknown_flags: has_unknown_flags.unwrap_or(true),
+            reported_services: Vec::new(),
             containers,
             rules,
         }
@@ -91,6 +94,7 @@ impl Advisor {
             containers: &self.containers,
             records: Some(&self.records),
             proxies: &self.proxies.iter().collect::<Vec<_>>(),
+            reported_services: &self.reported_services,
         };
         let under = |rules: &Rules| {
             let evaluation = evaluate(container, rules, State::Up, "");
@@ -228,28 +232,31 @@ fn planned_container(service: &Service) -> Container {
 }
 
 /// The warnings about the containers of every engine that answers.
-pub(super) async fn of_engines(config: &Config, with_invalid_labels: bool) -> Vec<String> {
+pub(super) async fn of_engines(
+    config: &Config,
+    with_invalid_labels: bool,
+    reported_services: &[String],
+) -> Vec<String> {
     let mut found = Vec::new();
     for config in config.per_engine() {
         if let Ok(inspector) = Inspector::new(&config).await {
-            found.extend(
-                Advisor::new(&config, &inspector)
-                    .await
-                    .summary(with_invalid_labels),
-            );
+            let mut advisor = Advisor::new(&config, &inspector).await;
+            advisor.reported_services = reported_services.to_vec();
+            found.extend(advisor.summary(with_invalid_labels));
         }
     }
     found
 }
 
 /// For `muster doctor`: the warnings about this host's containers. Empty unless a registrator runs for them.
-pub async fn of_host(args: &Args) -> Vec<String> {
+/// That command names the guessed ports of the `reported_services` itself.
+pub async fn of_host(args: &Args, reported_services: &[String]) -> Vec<String> {
     let Ok(config) = Config::resolve(args) else {
         return Vec::new();
     };
     match running_agent::settings(args, &config).await {
         // That command has the invalid labels from the agent's status.
-        Some((config, _)) => of_engines(&config, false).await,
+        Some((config, _)) => of_engines(&config, false, reported_services).await,
         None => Vec::new(),
     }
 }

@@ -164,7 +164,7 @@ pub(super) async fn doctor(config: &Config, args: &Args) -> VerbResult {
     let lines = checks(config).await?;
     // The checks are about this command's flags, but the containers are registered by the running agent's.
     let (config, _) = running_agent::merge(args, config.clone()).await;
-    let warnings = Box::pin(advice::of_engines(&config, true)).await;
+    let warnings = Box::pin(advice::of_engines(&config, true, &[])).await;
     print_checks(&lines, &warnings, args.json)
 }
 

@@ -99,7 +99,11 @@ fn several_in_service(subject: &Subject<'_>) -> Option<String> {
         .registered()
         .any(|(_, record)| record.is_secondary())
         && !others.is_empty();
-    (is_guessed && !has_route(subject)).then(|| {
+    let is_reported = subject
+        .surroundings
+        .reported_services
+        .contains(&record.name);
+    (is_guessed && !is_reported && !has_route(subject)).then(|| {
         format!(
             "the service {} stands for its port {}, and not for {}; select the port with the label muster.port",
             record.name,
