@@ -9,7 +9,8 @@ use std::path::Path;
 
 use agent::process::{all_pids, command_line, sockets};
 use catalog::relay::Address;
-use procfs::net::{UnixNetEntry, UnixState};
+use procfs::FromBufRead as _;
+use procfs::net::{UnixNetEntries, UnixNetEntry, UnixState};
 use transport::socket_table::{self, ESTABLISHED, Entry, FIN_WAIT1, FIN_WAIT2, OWN};
 
 use super::fault;
@@ -69,7 +70,8 @@ pub(crate) async fn relayed_in_flight(
         haproxy = Some(send_command(socket, "show servers state").await?).zip(streams);
     }
     let count = move || {
-        let unix = LazyCell::new(|| procfs::net::unix().unwrap_or_default());
+        let unix =
+            LazyCell::new(|| unix_sockets(&std::fs::read("/proc/net/unix").unwrap_or_default()));
         let tcp = LazyCell::new(|| connections(&RECEIVING));
         let count = |address: &Address| {
             let streams = haproxy
@@ -107,6 +109,15 @@ fn streams_of(name: &str, streams: &str) -> usize {
 fn is_server(word: &str, name: &str) -> bool {
     let is_named = |word: &str| word.split('_').next() == Some(name);
     is_named(word) || word.splitn(3, ':').nth(2).is_some_and(is_named)
+}
+
+/// The rows of the kernel's table. A socket's name may have any bytes, and `procfs` fails a whole table for one row that it cannot read.
+fn unix_sockets(table: &[u8]) -> Vec<UnixNetEntry> {
+    let table = String::from_utf8_lossy(table);
+    let parse =
+        |row: &str| UnixNetEntries::from_buf_read(format!("heading\n{row}").as_bytes()).ok();
+    let rows = table.lines().skip(1).filter_map(parse);
+    rows.flat_map(|entries| entries.0).collect()
 }
 
 /// The connections to the Unix socket at `path` in the kernel's table. Each has the listener's path, and the state
@@ -179,6 +190,7 @@ fn to(table: &[Entry], peer: SocketAddr) -> impl Iterator<Item = &Entry> {
 #[cfg(test)]
 mod tests {
     use std::net::{TcpListener, TcpStream};
+    use std::os::unix::ffi::OsStrExt as _;
     use std::os::unix::net::{UnixListener, UnixStream};
 
     use super::*;
@@ -202,8 +214,7 @@ mod tests {
         let rows = ["03 7", "03 7", "03 8", "02 0", "02 0"];
         let table = rows.map(|row| format!("0: 3 0 0 0001 {row} /a\n")).concat();
         let table = format!("heading\n{table}");
-        let procfs::net::UnixNetEntries(table) =
-            procfs::FromBufRead::from_buf_read(table.as_bytes()).unwrap();
+        let table = unix_sockets(table.as_bytes());
         assert_eq!(accepted(&table, Path::new("/a")), 4);
     }
 
@@ -215,6 +226,8 @@ mod tests {
             UnixListener::bind(&path).unwrap(),
             TcpListener::bind("127.0.0.1:0").unwrap(),
         );
+        let binary_name = std::ffi::OsStr::from_bytes(b"\xff\nname");
+        let _unrelated = UnixListener::bind(home.path().join(binary_name)).unwrap();
         let peer = tcp.local_addr().unwrap();
         let count =
             || relayed_in_flight(None, vec![Address::Unix(path.clone()), Address::Tcp(peer)]);
