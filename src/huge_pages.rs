@@ -24,7 +24,7 @@ const HUGE_PAGE_BYTES: usize = 2 << 20;
 /// False if the parent process had disabled huge pages, which then stay disabled.
 static IS_SUSPENDED: AtomicBool = AtomicBool::new(false);
 
-/// Runs before the allocator's constructor, which has no priority and writes to its first large mapping.
+/// Runs before `main`. The allocator's constructor has priority 101 and runs earlier, but the large heap is reserved only later.
 #[used]
 #[unsafe(link_section = ".init_array.00200")]
 static SUSPEND: extern "C" fn() = suspend;
