@@ -21,6 +21,7 @@ pub mod own_containers;
 mod path_map;
 pub mod plan;
 pub(crate) mod program;
+pub(crate) mod proxy;
 pub(crate) mod quiet;
 pub(crate) mod reader;
 pub(crate) mod rehearsal;

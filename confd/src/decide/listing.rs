@@ -32,6 +32,8 @@ pub(crate) struct File {
     pub(crate) hash: ContentHash,
     pub(crate) read: Arc<InstancesRead>,
     pub(crate) text: Arc<[u8]>,
+    /// See [`Listing::is_proxy`].
+    pub(crate) is_proxy: bool,
 }
 
 /// How the reader of a file learns of a change.
@@ -69,13 +71,6 @@ pub struct Files {
     pub(crate) unclaimed: Vec<PathBuf>,
 }
 
-impl File {
-    /// Whether it looks like a configuration of nginx or haproxy.
-    pub(crate) fn is_for_proxy(&self) -> bool {
-        servers::is_for_proxy(&self.text)
-    }
-}
-
 impl Files {
     /// Asks the keys, because a template that fails may never get to its records.
     pub(crate) fn find_deleted(&mut self, keys: &Snapshot) {
@@ -107,10 +102,7 @@ impl Files {
                 .extend(file.read.prefixes.iter().cloned());
         }
         let is_slow_list = self.delay_max > LIST_DELAY_MAX
-            && self
-                .running
-                .as_ref()
-                .is_some_and(|file| !file.is_for_proxy());
+            && self.running.as_ref().is_some_and(|file| !file.is_proxy);
         // A drain skips the servers that a stuck file lacks. This status lags, so a file that still gets new servers is not stuck.
         let gets_servers = self.has_current_instances && !self.is_down;
         listing.stuck = ((self.is_stuck && !gets_servers) || is_slow_list).then(BTreeSet::new);
@@ -121,8 +113,7 @@ impl Files {
                 .open
                 .extend(waiting.map(|key| (key.clone(), 0)));
         }
-        listing.is_proxy =
-            (self.running.iter().chain(&self.rendered)).any(|file| file.is_for_proxy());
+        listing.is_proxy = (self.running.iter().chain(&self.rendered)).any(|file| file.is_proxy);
         listing.is_frozen_proxy = self.is_stuck && listing.is_proxy;
         if listing.is_proxy {
             listing.waiting.clone_from(&self.waiting);
@@ -166,7 +157,7 @@ impl Files {
                 Some(address) if is_server && !serving.contains(&address) => {
                     listing.offered.insert(key.clone());
                 }
-                Some(_) if is_server || (is_used && !running.is_for_proxy()) => {
+                Some(_) if is_server || (is_used && !running.is_proxy) => {
                     listing.listed.insert(key.clone());
                 }
                 Some(address) if !one.is_relayed => {
@@ -237,6 +228,7 @@ pub(crate) fn servers_of(on_disk: &[u8]) -> impl Iterator<Item = SocketAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::decide::proxy::tests::proxy;
     use crate::render::instances::Instance;
 
     fn file(text: &str, is_drained: bool) -> Arc<File> {
@@ -253,6 +245,7 @@ mod tests {
             hash: ContentHash::of(text.as_bytes()),
             read: Arc::new(read),
             text: text.as_bytes().into(),
+            is_proxy: proxy("", text).is_some(),
         })
     }
 

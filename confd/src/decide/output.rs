@@ -8,9 +8,9 @@ use store_client::mirror::Snapshot;
 use crate::decide::agent::{Fault, FaultKind, Output};
 use crate::decide::format::{EMPTY_UPSTREAM_HINT, empty_upstream};
 use crate::decide::numbers::render_with_numbers;
+use crate::decide::proxy::configured_by;
 use crate::decide::resource::{MissingKeys, Resource};
 use crate::decide::secrecy::find_secret;
-use crate::decide::servers::is_for_proxy;
 use crate::decide::vars::zeros;
 use crate::render::engine::{Globals, Template};
 use crate::render::hash::{ContentHash, HASH_PLACEHOLDER};
@@ -63,7 +63,7 @@ pub fn render(
 ) -> Output {
     let scope = resource.scope();
     let unlisted = scope.unlisted(snapshot);
-    let render_with = |vars, is_for_proxy| {
+    let render_with = |vars, proxy| {
         let reader =
             Reader::new(snapshot.clone(), scope.clone()).with_left_out(globals.left_out.clone());
         let reader = reader.with_host(globals.host.clone());
@@ -72,23 +72,26 @@ pub fn render(
         let globals = Globals {
             vars,
             zeros: zeros(&resource.written_numbers),
-            is_for_proxy,
+            proxy,
             ..globals.clone()
         };
         template.render(reader.with_default(resource.missing_keys.value()), &globals)
     };
-    let render_as = |is_for_proxy| {
-        let render_with = |vars| render_with(vars, is_for_proxy);
+    let render_as = |proxy: Option<String>| {
+        let render_with = |vars| render_with(vars, proxy.clone());
         let rendered = render_with(resource.vars.clone());
         if rendered.result.is_ok() || rendered.is_over_limit {
             return rendered;
         }
         render_with_numbers(&resource.vars, render_with).unwrap_or(rendered)
     };
-    let mut rendered = render_as(false);
-    // Only the text shows who reads it.
-    if rendered.reads.has_protected_instance && rendered.result.as_deref().is_ok_and(is_for_proxy) {
-        rendered = render_as(true);
+    let mut rendered = render_as(None);
+    // Often only the text shows who reads it.
+    if rendered.reads.has_protected_instance
+        && let Ok(text) = &rendered.result
+        && let Some(found) = configured_by(resource, text)
+    {
+        rendered = render_as(Some(format!("{} configures {found}", resource.src)));
     }
     if let Some(routes) = &mut rendered.reads.routes {
         let folders = std::mem::take(&mut routes.side_files).into_iter();
@@ -228,28 +231,23 @@ mod tests {
         let record = kept_tests::record("web", "a", "here", &[routes]);
         let keys = kept_tests::snapshot(&[("/services/web/a".to_owned(), record)].into());
         let consul = "src: t.tmpl\nengine: consul-template";
-        for (settings, text, expected) in [
-            ("src: t.tera", "count {{ services() | length }}", "count 1"),
-            (
-                "src: t.tera",
-                "server {{ services() | length }}",
-                "server 0",
-            ),
-            (
-                "src: t.tera",
-                "server {{ services(protected='any') | length }}",
-                "server 1",
-            ),
-            (
-                "src: t.tera",
-                "count {{ services(protected=false) | length }}",
-                "count 0",
-            ),
-            ("src: t.tmpl", "count {{len services}}", "count 1"),
-            ("src: t.tmpl", "proxy_pass {{len services}}", "proxy_pass 0"),
+        let (tera, go) = ("src: t.tera", "src: t.tmpl");
+        let nginx = "src: t.tera\nreload: {driver: nginx}";
+        #[rustfmt::skip]
+        let table = [
+            (tera, "count {{ services() | length }}", "count 1"),
+            (tera, "listen = {{ services() | length }}", "listen = 1"),
+            (tera, "server a:{{ services() | length }}", "server a:0"),
+            (tera, "reverse_proxy {{ services() | length }}", "reverse_proxy 0"),
+            (nginx, "count {{ services() | length }}", "count 0"),
+            (tera, "server a:{{ services(protected='any') | length }}", "server a:1"),
+            (tera, "count {{ services(protected=false) | length }}", "count 0"),
+            (go, "count {{len services}}", "count 1"),
+            (go, "proxy_pass {{len services}}", "proxy_pass 0"),
             (consul, "count {{len (service \"web\")}}", "count 1"),
-            (consul, "server {{len (service \"web\")}}", "server 0"),
-        ] {
+            (consul, "server a:{{len (service \"web\")}}", "server a:0"),
+        ];
+        for (settings, text, expected) in table {
             let resource = format!("{settings}\ndest: /d\nkeys: [/services/]");
             let (resource, template) = kept_tests::compiled([&resource, text]);
             let output = render(&resource, &*template, &keys, &Globals::default());

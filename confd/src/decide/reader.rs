@@ -3,12 +3,9 @@
 
 use std::path::Path;
 
-use crate::decide::format::Format;
+use crate::decide::proxy::{Proxy, declared};
 use crate::decide::reload::Driver;
 use crate::decide::resource::Resource;
-
-const NGINX: &str = "nginx";
-const HAPROXY: &str = "haproxy";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Reader {
@@ -16,7 +13,7 @@ pub(crate) struct Reader {
     pub(crate) reload: Option<String>,
     /// The resource has no reload of its own, so a program under `--exec` reads its file.
     pub(crate) is_passive: bool,
-    proxy: Option<&'static str>,
+    proxy: Option<Proxy>,
 }
 
 impl Reader {
@@ -47,16 +44,17 @@ impl Reader {
     }
 }
 
-fn proxy_of(resource: &Resource) -> Option<&'static str> {
-    let target = match (&resource.reload, resource.output_format) {
-        (Some(Driver::Nginx(_)), _) | (_, Some(Format::Nginx)) => return Some(NGINX),
-        (Some(Driver::HaproxyMaster { .. } | Driver::HaproxyRuntime { .. }), _)
-        | (_, Some(Format::Haproxy)) => return Some(HAPROXY),
-        (Some(Driver::Signal { pid_file, .. }), _) => pid_file.to_str(),
-        (Some(Driver::Systemd { unit: name, .. } | Driver::Docker { label: name, .. }), _) => {
+fn proxy_of(resource: &Resource) -> Option<Proxy> {
+    if let Some((proxy, _)) = declared(resource) {
+        return Some(proxy);
+    }
+    let target = match &resource.reload {
+        Some(Driver::Signal { pid_file, .. }) => pid_file.to_str(),
+        Some(Driver::Systemd { unit: name, .. } | Driver::Docker { label: name, .. }) => {
             Some(name.as_str())
         }
-        (Some(Driver::Http { .. }) | None, _) => None,
+        Some(driver) => Proxy::of(driver).map(Proxy::name),
+        None => None,
     };
     let texts = [
         target,
@@ -67,9 +65,10 @@ fn proxy_of(resource: &Resource) -> Option<&'static str> {
     named_proxy(texts.into_iter().flatten())
 }
 
-fn named_proxy<'a>(texts: impl Iterator<Item = &'a str>) -> Option<&'static str> {
+fn named_proxy<'a>(texts: impl Iterator<Item = &'a str>) -> Option<Proxy> {
     let mut words = texts.flat_map(|text| text.split(|letter: char| !letter.is_alphanumeric()));
-    words.find_map(|word| [NGINX, HAPROXY].into_iter().find(|name| *name == word))
+    let proxies = [Proxy::Nginx, Proxy::Haproxy];
+    words.find_map(|word| proxies.into_iter().find(|proxy| proxy.name() == word))
 }
 
 /// Whether a configuration or command may include this file: by its name, or by a wildcard in its folder.

@@ -11,7 +11,7 @@ use store_client::mirror::{KeyState, Snapshot};
 use crate::decide::agent::{FaultKind, Output};
 use crate::decide::format::{EMPTY_UPSTREAM_HINT, empty_upstream};
 use crate::decide::output::render;
-use crate::decide::reload::Driver;
+use crate::decide::proxy::{Proxy, configured_by};
 use crate::decide::resource::{MissingKeys, Resource};
 use crate::render::directives;
 use crate::render::engine::{EngineName, Globals, Template};
@@ -105,7 +105,8 @@ pub(crate) fn warnings(
     let (src, text) = (&resource.src, up.unwrap_or_default());
     let line = text.lines().find(|line| line.contains(ADDRESS));
     // A list of targets to monitor rightly keeps a draining instance.
-    if line.is_some_and(|line| up == draining && (up == down || line.contains("server "))) {
+    let is_proxy = || configured_by(&resource, text.as_bytes()).is_some();
+    if line.is_some() && up == draining && (up == down || is_proxy()) {
         let form = match EngineName::select(src, resource.engine) {
             EngineName::Tera => "write services(name=…), which returns those that are up",
             _ => "list only the records whose state is \"up\"",
@@ -144,9 +145,8 @@ fn nginx_warning(resource: &Resource, served: &str, unserved: [Option<&str>; 2])
     let src = &resource.src;
     let parsed = directives::parse(served, None);
     if let Err((_, cause)) = &parsed {
-        let is_nginx = served.contains("upstream ")
-            || matches!(resource.reload, Some(Driver::Nginx(_)))
-            || resource.dest.to_string_lossy().contains("nginx");
+        let is_nginx = configured_by(resource, served.as_bytes())
+            .is_some_and(|found| found.proxy == Proxy::Nginx);
         return (is_nginx && served.contains(&format!("server {ADDRESS}")))
             .then(|| format!("{src} gives invalid nginx syntax with a sample instance: {cause}"));
     }

@@ -95,14 +95,6 @@ impl Driver {
         "haproxy_runtime",
     ];
 
-    /// Whether it is one for nginx or haproxy, which returns only when the proxy runs on the new file.
-    pub(crate) fn is_for_proxy(&self) -> bool {
-        matches!(
-            self,
-            Self::Nginx(_) | Self::HaproxyMaster { .. } | Self::HaproxyRuntime { .. }
-        )
-    }
-
     pub(crate) fn only_signals(&self) -> bool {
         matches!(
             self,

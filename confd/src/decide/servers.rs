@@ -15,14 +15,6 @@ pub(crate) enum Mention {
     DisabledServer,
 }
 
-/// Whether it looks like a configuration of nginx or haproxy.
-pub(crate) fn is_for_proxy(text: &[u8]) -> bool {
-    let text = text.to_str_lossy();
-    let mut directives =
-        statements(&text).filter_map(|statement| statement.split_whitespace().next());
-    directives.any(|word| is_server(word) || ["upstream", "backend", "listen"].contains(&word))
-}
-
 pub(crate) fn mentions(text: &[u8]) -> BTreeMap<SocketAddr, Mention> {
     let mut found = BTreeMap::new();
     for statement in statements(&text.to_str_lossy()) {
@@ -126,22 +118,6 @@ fn addresses(statement: &str) -> impl Iterator<Item = SocketAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_list_of_hosts_or_targets_configures_no_proxy() {
-        for (text, expected) in [
-            ("upstream web {\n}", true),
-            ("backend web\n", true),
-            ("location / { proxy_pass http://web; }", true),
-            ("10.0.0.1 backend server\n", false),
-            (
-                r#"[{"targets": ["10.0.0.1:80"], "labels": {"job": "server"}}]"#,
-                false,
-            ),
-        ] {
-            assert_eq!(is_for_proxy(text.as_bytes()), expected, "{text}");
-        }
-    }
 
     #[test]
     fn the_protocol_of_a_server_follows_from_its_upstream_or_section() {

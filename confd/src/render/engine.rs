@@ -113,8 +113,9 @@ pub struct Globals {
     pub route_defaults: Arc<RouteDefaults>,
     /// For the built-in proxy.
     pub additions: Arc<super::additions::Additions>,
-    /// Whether an earlier render has shown that nginx or haproxy reads the file, so that a list of instances could bypass the protection of their routes.
-    pub is_for_proxy: bool,
+    /// The proxy that reads the file, in words, if an earlier render has shown one. A list of instances could then bypass the
+    /// protection of their routes.
+    pub proxy: Option<String>,
     /// Limits the time of each render; `None` for no limit.
     pub timer: Option<Arc<dyn Timer>>,
 }
@@ -132,7 +133,7 @@ impl Default for Globals {
             kept: Kept::default(),
             route_defaults: Arc::default(),
             additions: Arc::default(),
-            is_for_proxy: false,
+            proxy: None,
             timer: None,
         }
     }

@@ -11,6 +11,7 @@ use super::findings::{self, Finding, Severity};
 use super::rendering::calls_of;
 use crate::decide::agent::Fault;
 use crate::decide::for_each;
+use crate::decide::proxy::configured_by;
 use crate::decide::reload::Driver;
 use crate::decide::resource::{Resource, Secrecy};
 use crate::deliver::drivers::container_warnings;
@@ -108,14 +109,9 @@ pub(super) async fn run(config: &Config) -> Result<u8, Fault> {
 fn reload_note(config: &Config, resource: &Resource) -> Option<Finding> {
     let is_for_proxy = |part: &Resource| {
         let source = template_text(&config.confdir, &part.src).unwrap_or_default();
-        let has_directive = |names: &[&str]| {
-            let mut statements = source.split(['\n', ';', '{', '}']).map(str::trim_start);
-            statements.any(|statement| {
-                names.iter().any(|name| statement.starts_with(name)) && !statement.contains(" = ")
-            })
-        };
-        has_directive(&["proxy_pass ", "fastcgi_pass "])
-            || (has_directive(&["server "]) && has_directive(&["upstream ", "backend ", "listen "]))
+        // An expression then reads like a value.
+        let text = source.replace("{{", "").replace("}}", "");
+        configured_by(part, text.as_bytes()).is_some_and(|found| found.proxy.is_nginx_or_haproxy())
     };
     (!resource.has_reload() && resource.parts().iter().any(is_for_proxy)).then(|| Finding {
         resource: Some(resource.name.clone()),

@@ -11,6 +11,7 @@ use catalog::served::folder_of;
 use super::sessions::are_idle;
 use crate::daemon::status::Status;
 use crate::decide::listing::{Files, Reload, servers_of};
+use crate::decide::proxy::Proxy;
 use crate::decide::reload::Driver;
 use crate::deliver::drivers;
 
@@ -129,13 +130,9 @@ impl Tracked {
             Reload::Driver(Driver::HaproxyRuntime { master: None, .. }) => {
                 Count::DueAt(Instant::now() + HANDOVER)
             }
-            Reload::Driver(driver) if driver.is_for_proxy() => Count::DueAt(Instant::now()),
+            Reload::Driver(driver) if Proxy::of(driver).is_some() => Count::DueAt(Instant::now()),
             Reload::None => Count::Unknown,
-            _ if files
-                .running
-                .as_ref()
-                .is_some_and(|file| file.is_for_proxy()) =>
-            {
+            _ if files.running.as_ref().is_some_and(|file| file.is_proxy) => {
                 Count::DueAt(Instant::now() + HANDOVER)
             }
             _ => Count::Unknown,

@@ -121,7 +121,7 @@ impl Protection {
             return self != Self::With;
         }
         let admits = |frame: &mut Frame| {
-            if self == Self::Default && !frame.globals.is_for_proxy {
+            if self == Self::Default && frame.globals.proxy.is_none() {
                 frame.reader.record_protected_instance();
                 return true;
             }

@@ -45,13 +45,9 @@ impl Trace {
     fn enforces(&mut self, front_end: &FrontEnd, route: &Route) -> Option<()> {
         self.internal_name(front_end, route)?;
         let asks = route.options.access.login().is_some() && route.options.redirect.is_none();
-        if asks
-            && front_end
-                .dest
-                .rsplit('/')
-                .next()
-                .is_some_and(|file| file.contains("haproxy"))
-        {
+        // A custom template says itself what it enforces.
+        let program = front_end.proxy.program.as_deref().unwrap_or_default();
+        if asks && program.starts_with("haproxy") {
             let text = format!(
                 "{} is haproxy, which cannot do forward auth and closes the route",
                 front_end.name

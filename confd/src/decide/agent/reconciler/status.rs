@@ -14,6 +14,7 @@ use crate::decide::culprits::{describe, wider_reason};
 use crate::decide::held_back::SERVICES_ROOT;
 use crate::decide::listing::{File, Files, Reload, WAITING_MAX};
 use crate::decide::plan::Manifest;
+use crate::decide::proxy::configured_by;
 use crate::render::additions::{SUSPECT, suspect};
 use crate::render::hash::ContentHash;
 use crate::render::instances::InstancesRead;
@@ -102,10 +103,13 @@ impl Reconciler {
         read: Option<Arc<InstancesRead>>,
     ) {
         self.status.rendered = read.map(|read| {
+            let text = bundle::joined(self.resource(), text);
+            let configured = configured_by(self.resource(), &text);
             Arc::new(File {
                 hash,
                 read,
-                text: bundle::joined(self.resource(), text),
+                text,
+                is_proxy: configured.is_some_and(|found| found.proxy.is_nginx_or_haproxy()),
             })
         });
     }
