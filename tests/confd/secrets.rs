@@ -1,4 +1,4 @@
-//! The modes of files with secrets.
+//! The modes of files with secrets, and their diffs.
 
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::process::Command;
@@ -185,4 +185,23 @@ fn a_later_process_restores_a_recorded_mode_and_no_other() {
     assert_eq!(modes, [0o664, 0o640, 0o600]);
     assert_eq!(difference.matches("mode 0").count(), 1, "{difference}");
     assert!(difference.contains("mode 0600 -> 0664 for"), "{difference}");
+}
+
+#[test]
+fn a_diff_hides_the_secrets_in_a_records_metadata_and_tags() {
+    let fixture = Fixture::new(muster());
+    let record = serde_json::json!({"version": 1, "id": "a", "instance": "a", "name": "web", "node": "n",
+        "address": "127.0.0.1", "addresses": [{"address": "127.0.0.1", "family": "ipv4"}], "port": 80, "proto": "tcp",
+        "port_name": "80", "weight": 100, "priority": 10, "state": "up", "tags": ["password=hunter2-in-tag"],
+        "meta": {"db_password": "hunter2-in-meta", "zone": "north"}, "updated_at": ""});
+    fixture.put("/services/web/a", &record.to_string());
+    let template = "{% for instance in services() %}{{ instance.meta.zone }} {{ instance.meta.db_password }} \
+        {{ instance.tags[0] | replace(from='password=', to='') }}{% endfor %}";
+    fixture.confdir.add("app", "/services", template, "");
+    let arguments = format!("confd diff --endpoints {}", fixture.store.endpoint());
+    let (_, printed) = run(MUSTER, &arguments, &fixture.confdir);
+    assert!(
+        printed.contains("+north [redacted] [redacted]"),
+        "{printed}"
+    );
 }

@@ -26,21 +26,26 @@ pub(crate) struct RecordSecret {
 
 pub(crate) type RecordSecrets = Arc<[Arc<RecordSecret>]>;
 
+/// Each secret of a record, after the name of its field.
+pub(crate) fn secrets_of(record: &Record) -> impl Iterator<Item = (&str, &str)> {
+    let options = move || record.routes.iter().map(|route| &route.options);
+    let logins = move || options().filter_map(|options| options.access.login());
+    let maps = options()
+        .flat_map(|options| [&options.request_headers, &options.response_headers])
+        .chain(logins().map(|login| &login.request_headers))
+        .chain([&record.meta]);
+    let fields = (maps.flatten().map(|(name, value)| (name.as_str(), value)))
+        .chain(logins().map(|login| ("uri", &login.uri)))
+        .chain(record.tags.iter().map(|tag| ("tag", tag)));
+    fields.flat_map(|(field, value)| {
+        let ranges = secrets(field, value).into_iter();
+        ranges.map(move |range| (field, &value[range]))
+    })
+}
+
 impl RecordSecret {
     pub(crate) fn all_of(record: &Record) -> RecordSecrets {
-        let options = || record.routes.iter().map(|route| &route.options);
-        let logins = || options().filter_map(|options| options.access.login());
-        let maps = options()
-            .flat_map(|options| [&options.request_headers, &options.response_headers])
-            .chain(logins().map(|login| &login.request_headers))
-            .chain([&record.meta]);
-        let fields = (maps.flatten().map(|(name, value)| (name.as_str(), value)))
-            .chain(logins().map(|login| ("uri", &login.uri)))
-            .chain(record.tags.iter().map(|tag| ("tag", tag)));
-        let found = fields.flat_map(|(field, value)| {
-            let ranges = secrets(field, value).into_iter();
-            ranges.map(move |range| Self::new(record, field, &value[range]))
-        });
+        let found = secrets_of(record).map(|(field, secret)| Self::new(record, field, secret));
         found.map(Arc::new).collect()
     }
 

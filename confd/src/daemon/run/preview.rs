@@ -1,12 +1,14 @@
 //! Prints the diff of a file instead of changing it, for `--noop` and `confd dev`.
 //! Secrets are redacted.
 
+use catalog::record::Record;
 use store_client::mirror::Snapshot;
 
 use crate::decide::agent::Fault;
 use crate::decide::bundle::split;
 use crate::deliver::disk::Disk;
 use crate::deliver::files;
+use crate::render::record_secrets::secrets_of;
 use crate::render::redact::{Secrets, is_instance, name_of, variable_evidence};
 use crate::render::tree::Scope;
 use crate::settings::confdir::CompiledResource;
@@ -61,17 +63,27 @@ impl SecretsFinder {
 /// The secrets of a view, and those of the environment.
 fn secrets_of_keys(prefix: &str, scope: &Scope, snapshot: &Snapshot, is_vault: bool) -> Secrets {
     let roots: Vec<String> = scope.roots().collect();
-    let keys = || {
+    let values = || {
         let entries = roots
             .iter()
             .flat_map(|root| snapshot.prefix(root.as_bytes()));
-        entries.filter_map(|(key, entry)| {
-            let (path, value) = (scope.path(key)?, std::str::from_utf8(&entry.value).ok()?);
-            // Only a route's options make a record secret, and examining thousands of records would delay the agent.
+        entries
+            .filter_map(|(key, entry)| Some((scope.path(key)?, str::from_utf8(&entry.value).ok()?)))
+    };
+    // Examining the whole text of thousands of records would delay the agent.
+    let keys = || {
+        values().filter_map(|(path, value)| {
             let has_options = || value.contains("auth\"") || value.contains("headers\"");
             (!is_instance(value) || has_options()).then(|| (name_of(prefix, path, value), value))
         })
     };
+    let is_bare = |value: &str| value.contains(r#""tags":[],"meta":{}"#);
+    let mut of_records = Vec::new();
+    for (_, value) in values().filter(|(_, value)| is_instance(value) && !is_bare(value)) {
+        if let Ok(record) = Record::from_json(value.as_bytes()) {
+            of_records.extend(secrets_of(&record).map(|(_, secret)| secret.to_owned()));
+        }
+    }
     let environment: Vec<(String, String)> = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .filter(|(name, value)| variable_evidence(name, value).is_some())
@@ -83,7 +95,7 @@ fn secrets_of_keys(prefix: &str, scope: &Scope, snapshot: &Snapshot, is_vault: b
     let of_vault = keys()
         .filter(|_| is_vault)
         .map(|(_, value)| value.to_owned());
-    Secrets::from_pairs(keys().chain(others)).with_values(of_vault)
+    Secrets::from_pairs(keys().chain(others)).with_values(of_vault.chain(of_records))
 }
 
 /// Whether stdout is a terminal and `NO_COLOR` is unset or empty (no-color.org).
