@@ -120,8 +120,13 @@ fn a_template_that_serves_by_name_leaves_out_a_protected_container_without_a_rou
         "upstream a {{\n{{% for instance in services(name='{name}') %}}server {{{{ instance.hostport }}}};\n{{% endfor %}}}}\n"
     );
     confdir.add("plain", "/services", &template, "");
-    let left_out = format!("plain: service {name} is left out, because the template would bypass");
-    let texts = [left_out.as_str(), "protected=false"];
+    let left_out =
+        format!("plain: a part of service {name} is left out, because the template would bypass");
+    let texts = [
+        left_out.as_str(),
+        "configures nginx, as `upstream` shows",
+        "protected=false",
+    ];
     prints(&store.endpoint(), &["doctor", "--json"], 1, &texts);
     let mut diff = std::process::Command::new(MUSTER);
     diff.args([
@@ -219,5 +224,66 @@ fn a_protected_route_fails_until_some_proxy_enforces_its_protection() {
     prints(&endpoint, &["doctor"], 0, &[]);
     let texts = ["other has rendered", refusal];
     prints(&endpoint, &["explain", "web.example/admin"], 0, &texts);
+    confd.stop();
+}
+
+#[test]
+fn a_protection_reaches_the_other_names_of_its_port_and_the_other_instances_of_its_route() {
+    let (store, confdir) = (
+        Store::start(StoreKind::Muster(MUSTER.into())),
+        Confdir::new(),
+    );
+    let (engine, endpoint) = (Engine::of_machine(), store.endpoint());
+    let [shop, blog, wiki] =
+        ["shop", "blog", "wiki"].map(|name| format!("{name}-{}", store.port()));
+    let users = format!("ann:{}", echo::HASH);
+    let routed = |name: &str| Spec::web(name).label("muster.route", &format!("{name}.example"));
+    let specs = [
+        Spec::web(&shop)
+            .label("muster.ports.admin.port", "8080")
+            .label("muster.ports.admin.name", &format!("admin-{shop}"))
+            .label("muster.ports.admin.route", &format!("{shop}.example/admin"))
+            .label("muster.ports.admin.route.auth", &users)
+            .label("muster.ports.site.port", "8080")
+            .label("muster.ports.site.name", &shop)
+            .label("muster.ports.site.route", &format!("{shop}.example")),
+        routed(&blog),
+        routed(&blog).label("muster.route.auth", &users),
+        routed(&wiki),
+        routed(&wiki).label("muster.route.auth", "ann:plain"),
+    ];
+    let containers = specs.map(|spec| web::start_with(&engine, &spec));
+    let list = |name: &String| {
+        format!(
+            "{{{{ services(name='{name}', protected='any') | length }}}}\nreverse_proxy\
+             {{% for instance in services(name='{name}') %}} {{{{ instance.address }}}}{{% endfor %}} end\n"
+        )
+    };
+    confdir.add(
+        "caddy",
+        "/services",
+        &[&shop, &blog, &wiki].map(list).concat(),
+        "",
+    );
+    let _registrator = Agent::registrator_at(MUSTER, &engine.address(), &endpoint, "h1").started();
+    let mut confd = Agent::confd(MUSTER, confdir.path(), &endpoint).started();
+    let open = containers[3].address();
+    let expected =
+        format!("1\nreverse_proxy end\n2\nreverse_proxy end\n2\nreverse_proxy {open} end\n");
+    confdir.becomes("caddy", &expected);
+    let texts = [
+        &format!("caddy: service {shop} is left out"),
+        &format!("caddy: service {blog} is left out"),
+        &format!("caddy: a part of service {wiki} is left out"),
+        "has muster.route.auth",
+        "configures Caddy, as `reverse_proxy` shows",
+    ];
+    prints(&endpoint, &["doctor", "--json"], 1, &texts);
+    prints(
+        &endpoint,
+        &["explain", &format!("{blog}.example")],
+        1,
+        &[texts[1]],
+    );
     confd.stop();
 }

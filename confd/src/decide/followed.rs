@@ -21,7 +21,9 @@ pub(crate) fn admits(accepted: &[Option<Record>], instance: Option<&Record>) -> 
 fn is_like(model: &Record, instance: &Record) -> bool {
     let is_kept = |old: &Route| instance.routes.iter().any(|new| replaces(old, new));
     let is_known = |new: &Route| model.routes.iter().any(|old| replaces(old, new));
+    let is_marked = |old: &str| instance.marked_paths().any(|new| old.starts_with(new));
     instance.name == model.name
+        && model.marked_paths().all(is_marked)
         && instance.port_name == model.port_name
         && instance.tags == model.tags
         && instance.meta == model.meta
@@ -90,6 +92,7 @@ pub(super) mod tests {
             "updated_at": "later", "container": {"id": "c", "name": "c", "image": "web:2", "port": 80, "started_at": ""}});
         let plain = json!({});
         let tagged = json!({"tags": ["a"], "meta": {"host": "a.test"}});
+        let marked = json!({"origin": {"protected_paths": ["/admin"]}});
         #[rustfmt::skip]
         let table = [
             ("another identity, address, image and time", &plain, &moved, true),
@@ -97,6 +100,8 @@ pub(super) mod tests {
             ("the same tags and metadata", &tagged, &tagged, true),
             ("a model that was starting", &json!({"state": "starting"}), &plain, false),
             ("a model that was down", &json!({"state": "down"}), &plain, false),
+            ("a port that has become protected", &plain, &marked, true),
+            ("a port that is no longer protected", &marked, &plain, false),
             ("another name", &plain, &json!({"name": "api"}), false),
             ("another port", &plain, &json!({"port_name": "9090"}), false),
             ("a new tag", &plain, &json!({"tags": ["public"]}), false),

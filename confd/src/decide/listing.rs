@@ -119,7 +119,14 @@ impl Files {
             listing.waiting.clone_from(&self.waiting);
         }
         let protected = self.rendered.iter().flat_map(|file| &file.read.protected);
-        listing.protected = protected.take(LEFT_OUT_MAX).cloned().collect();
+        for (protected, omission) in protected.take(LEFT_OUT_MAX) {
+            let service = protected.service().to_owned();
+            listing
+                .omissions
+                .entry(service)
+                .or_insert_with(|| omission.shortened());
+            listing.protected.insert(protected.clone());
+        }
         let has_work = |file: &&Arc<File>| {
             self.is_stuck || file.read.records.values().any(|one| one.is_drained)
         };

@@ -202,6 +202,8 @@ mod history_tests;
 #[cfg(test)]
 mod kept_tests;
 #[cfg(test)]
+mod protection_tests;
+#[cfg(test)]
 mod secrecy_tests;
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use catalog::agent::Protected;
+use catalog::agent::{Omission, Protected};
 use catalog::record::{Record, State};
 use catalog::served::folder_of;
 
@@ -17,7 +17,7 @@ pub(crate) struct InstancesRead {
     pub(crate) folders: BTreeSet<String>,
     /// All records below `prefixes`.
     pub(crate) records: Instances,
-    pub(crate) protected: BTreeSet<Protected>,
+    pub(crate) protected: BTreeMap<Protected, Omission>,
 }
 
 /// Instances by their keys in the store. Each folder has its own map, which renders share until the folder changes.

@@ -6,10 +6,10 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use catalog::bypass;
 use catalog::merged::Shared;
 use catalog::reach::{Network, Place};
 use catalog::record::Record;
-use catalog::table::protected_paths;
 use parking_lot::Mutex;
 use store_client::mirror::KeyState;
 
@@ -70,7 +70,6 @@ pub(crate) struct Entry {
     pub(crate) tera: OnceLock<tera::Value>,
     pub(crate) go: OnceLock<gotemplate::Value>,
     pub(crate) consul: OnceLock<gotemplate::Value>,
-    is_protected: OnceLock<bool>,
     secrets: OnceLock<RecordSecrets>,
     /// See [`Entry::seen_as`].
     seen: Mutex<Option<Arc<Entry>>>,
@@ -97,6 +96,7 @@ impl Folder {
                 entry,
             });
         }
+        set_bypasses(&mut stored);
         let list = List::new(stored.iter().filter_map(|one| one.entry.clone()).collect());
         let records = list.records();
         let drained = records.filter(|record| Instance::plain(record).is_drained);
@@ -162,6 +162,22 @@ impl Folder {
         let is_equal =
             own.state.value == state.value && own.state.create_revision == state.create_revision;
         own.entry.clone().filter(|_| is_equal)
+    }
+}
+
+/// An unchanged record gets a new entry only if another record has changed its protection.
+fn set_bypasses(stored: &mut [Stored]) {
+    let entries = stored.iter_mut().filter_map(|stored| stored.entry.as_mut());
+    let entries: Vec<&mut Arc<Entry>> = entries.collect();
+    let records: Vec<&Record> = entries.iter().map(|entry| entry.record()).collect();
+    let bypasses = bypass::of_service(&records);
+    for (entry, bypass) in entries.into_iter().zip(bypasses) {
+        if entry.registration.bypass != bypass {
+            *entry = Entry::new(Registration {
+                bypass,
+                ..entry.registration.clone()
+            });
+        }
     }
 }
 
@@ -244,7 +260,6 @@ impl Entry {
             tera: OnceLock::new(),
             go: OnceLock::new(),
             consul: OnceLock::new(),
-            is_protected: OnceLock::new(),
             secrets: OnceLock::new(),
             seen: Mutex::default(),
         })
@@ -261,6 +276,7 @@ impl Entry {
                 record: Arc::new(record),
                 created: state.create_revision,
                 socket: None,
+                bypass: None,
             })),
             Err(error) => Err(format!("{path} left out: {error}")),
         })
@@ -268,12 +284,6 @@ impl Entry {
 
     pub(crate) fn record(&self) -> &Record {
         &self.registration.record
-    }
-
-    /// Whether it has a path that only protected routes lead to.
-    pub(crate) fn is_protected(&self) -> bool {
-        let find = || !protected_paths([self.record()]).is_empty();
-        *self.is_protected.get_or_init(find)
     }
 
     /// The entry of this record as the host sees it, for example with the relay's address. The last such entry is kept.

@@ -7,10 +7,12 @@ mod rejected;
 mod scope;
 mod services;
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use catalog::agent::{Omission, Protected};
 use catalog::record::Record;
 use catalog::route::lock;
 use catalog::table::Table;
@@ -253,9 +255,18 @@ impl Reader {
         self.reads.has_protected_instance = true;
     }
 
-    /// Returns whether it is new.
-    pub(crate) fn record_protected(&mut self, protected: catalog::agent::Protected) -> bool {
-        self.reach.instances.protected.insert(protected)
+    /// Notes each service once.
+    pub(crate) fn record_protected(
+        &mut self,
+        protected: Protected,
+        omission: impl FnOnce() -> Omission,
+    ) {
+        if let Entry::Vacant(entry) = self.reach.instances.protected.entry(protected) {
+            let (protected, omission) = (entry.key(), omission());
+            let text = omission.text(&protected.to_string());
+            self.notes.push(format!("{text}; {}", protected.hint()));
+            entry.insert(omission);
+        }
     }
 
     pub(crate) fn record_closed(&mut self, closed: catalog::agent::ClosedRoute) {

@@ -1,9 +1,11 @@
 //! Pure: The routes from a template's variables. Each is closed wherever it would bypass a protection of its service's own routes.
 
+use std::collections::BTreeSet;
+
 use catalog::agent::ClosedRoute;
+use catalog::bypass::Bypass;
 use catalog::merged::Shared;
 use catalog::route::ANY_HOST;
-use catalog::table::protected_paths;
 
 use super::{FixedRoute, Output, Registry, Route, Selection, id_of};
 
@@ -21,11 +23,21 @@ pub(super) fn routes(
         let all = registry.registrations.iter().enumerate();
         let own = all.filter(|(_, registration)| registration.key.starts_with(&folder));
         let mut instances: Vec<usize> = own.map(|(at, _)| at).collect();
-        let protected = protected_paths(instances.iter().map(|at| registry.records[*at]));
-        if protected.iter().any(|path| fixed.path.starts_with(path)) {
+        let shared = Shared::of_records(instances.iter().map(|at| registry.records[*at]));
+        instances.retain(|at| !shared.is_ambiguous(registry.records[*at]));
+        output.notes.extend(shared.notes());
+        let bypass = |at: usize| registry.registrations[at].bypass.as_deref();
+        let omitted = take_omitted(&mut instances, &fixed.path, bypass);
+        if instances.is_empty() && !omitted.is_empty() {
             first.push(closed(fixed, &fixed.path, selection, output));
             continue;
         }
+        let causes = omitted.iter().map(|bypass| bypass.cause.clone());
+        (output.omitted).extend(causes.map(|cause| (fixed.service.clone(), cause)));
+        let bypasses = instances.iter().filter_map(|at| bypass(*at));
+        let protected: BTreeSet<&str> = bypasses
+            .flat_map(|bypass| bypass.paths.iter().map(String::as_str))
+            .collect();
         let is_last_resort = fixed.host == ANY_HOST && fixed.path == "/";
         for path in protected
             .into_iter()
@@ -49,14 +61,29 @@ pub(super) fn routes(
         }
         let mut route = Route::fixed(fixed, upstream);
         selection.defaults.apply(&mut route, &fixed.host);
-        let shared = Shared::of_records(instances.iter().map(|at| registry.records[*at]));
-        instances.retain(|at| !shared.is_ambiguous(registry.records[*at]));
-        output.notes.extend(shared.notes());
         route.instances = instances;
         route.set_servers(registry, selection.spans_hosts);
         first.push(route);
     }
     (first, last)
+}
+
+/// Removes the instances at which all of `path` is protected. One with a lost or closed route below `path` is removed too if
+/// others remain, so that it closes no path of theirs.
+fn take_omitted<'a>(
+    instances: &mut Vec<usize>,
+    path: &str,
+    bypass: impl Fn(usize) -> Option<&'a Bypass>,
+) -> Vec<&'a Bypass> {
+    let is_covered = |bypass: &Bypass| bypass.paths.iter().any(|own| path.starts_with(own));
+    let is_unwanted = |bypass: &Bypass| {
+        is_covered(bypass)
+            || (bypass.is_isolated && bypass.paths.iter().any(|own| own.starts_with(path)))
+    };
+    let has_others = (instances.iter()).any(|at| !bypass(*at).is_some_and(is_unwanted));
+    let is_omitted = |bypass: &Bypass| is_covered(bypass) || (has_others && is_unwanted(bypass));
+    let omitted = instances.extract_if(.., |at| bypass(*at).is_some_and(is_omitted));
+    omitted.filter_map(&bypass).collect()
 }
 
 fn closed(fixed: &FixedRoute, path: &str, selection: Selection<'_>, output: &mut Output) -> Route {

@@ -14,6 +14,8 @@ pub(crate) struct Output {
     /// One line for each item that is skipped or closed, with the reason.
     pub(crate) notes: Vec<String>,
     pub(crate) closed: Vec<catalog::agent::ClosedRoute>,
+    /// For each instance that a fixed route leaves out while it serves others: its service, and the cause.
+    pub(crate) omitted: Vec<(String, String)>,
     /// See [`catalog::agent::Proxy::unenforced`].
     pub(crate) unenforced: BTreeMap<String, String>,
     /// Filled if it is present.

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use catalog::bypass::Bypass;
 use catalog::record::Record;
 
 /// A registered instance and the key it was read from.
@@ -16,6 +17,8 @@ pub struct Registration {
     pub created: i64,
     /// The Unix socket through which a proxy reaches an instance on another host. `record` keeps the real address.
     pub socket: Option<String>,
+    /// Follows from all stored records of its service.
+    pub bypass: Option<Arc<Bypass>>,
 }
 
 impl Registration {

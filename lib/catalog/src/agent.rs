@@ -14,7 +14,7 @@ use crate::reason::Reason;
 use crate::record::{Record, State};
 use crate::report::Report;
 pub use crate::route::fixed::ClosedRoute;
-pub use crate::route::protected::Protected;
+pub use crate::route::protected::{Omission, Protected};
 use crate::route::{ANY_HOST, Route};
 
 /// Keys are `<PREFIX>registrator/<node id>`, `<PREFIX>confd/<node>/<confdir>` and `<PREFIX>dns/<node>/<address>`.
@@ -268,12 +268,40 @@ pub struct Listing {
     /// At most [`LEFT_OUT_MAX`].
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub protected: BTreeSet<Protected>,
+    /// By the services of `protected`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub omissions: BTreeMap<String, Omission>,
     /// The addresses in a stuck file whose instances are no longer registered.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub gone: BTreeSet<SocketAddr>,
     /// Absent if the file is not known, or beyond [`CONTENTS_MAX`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub contents: Option<Contents>,
+}
+
+impl Listing {
+    /// Each service that the file leaves out for its protection, with the line that says so.
+    pub fn omitted(&self) -> impl Iterator<Item = (&Protected, String)> {
+        self.protected.iter().take(LEFT_OUT_MAX).map(|protected| {
+            let headline = line(&protected.to_string());
+            let text = match self.omissions.get(protected.service()) {
+                Some(omission) => omission.shortened().text(&headline),
+                None => headline,
+            };
+            (protected, text)
+        })
+    }
+}
+
+impl Omission {
+    /// A copy that fits into a status.
+    #[must_use]
+    pub fn shortened(&self) -> Self {
+        Self {
+            is_part: self.is_part,
+            cause: line(&self.cause),
+        }
+    }
 }
 
 /// What the file that a service runs on has of the records that its template has read, by their keys. For `muster explain`.

@@ -222,6 +222,9 @@ pub struct Origin {
     /// Its container's labels have a protection, or a mistyped label, but no route that could carry it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub protected: bool,
+    /// Another record of its container has the routes to this port, and they protect these path prefixes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub protected_paths: Vec<String>,
 }
 
 /// Why a container does not get the name of its service.
@@ -288,6 +291,14 @@ impl Record {
     pub fn login_hosts(&self) -> impl Iterator<Item = &str> {
         let routes = self.routes.iter();
         routes.filter_map(|route| Some(route.options.access.login()?.host.as_str()))
+    }
+
+    /// The path prefixes that are protected although none of its routes says so.
+    pub fn marked_paths(&self) -> impl Iterator<Item = &str> {
+        self.origin.iter().flat_map(|origin| {
+            let paths = origin.protected_paths.iter().map(String::as_str);
+            paths.chain(origin.protected.then_some("/"))
+        })
     }
 
     /// See [`Origin::named`].

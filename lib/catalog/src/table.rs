@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::merged::unnamed_in;
 use crate::record::Record;
-use crate::route::{ANY_HOST, ForwardAuth, Route, Tls, conflict_reason, fixed};
+use crate::route::{ANY_HOST, ForwardAuth, Route, Tls, conflict_reason};
 
 /// A record, and when its key was created.
 #[derive(Clone, Copy, Debug)]
@@ -270,22 +270,6 @@ pub fn order(route: &Route) -> impl Ord + use<> {
     };
     let path = (!route.exact, usize::MAX - route.path.len());
     (kind, route.host.clone(), path, route.path.clone())
-}
-
-/// The path prefixes at which a service gets only requests that have passed a protection. `records` are its instances.
-pub fn protected_paths<'a>(records: impl IntoIterator<Item = &'a Record>) -> BTreeSet<&'a str> {
-    let mut routes = Vec::new();
-    for record in records {
-        if record
-            .origin
-            .as_ref()
-            .is_some_and(|origin| origin.protected)
-        {
-            return ["/"].into();
-        }
-        routes.extend(&record.routes);
-    }
-    fixed::protected_paths(&routes)
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //! A file that may send requests to old addresses, lacks a protected service or shows a secret is a warning, and the rest are notes.
 //! A proxy that keeps ending is an error, and a health check that may not run is a warning.
 
-use catalog::agent::{Agent, Confd, Failure, LEFT_OUT_MAX, Protected, Registrator, Resource, line};
+use catalog::agent::{Agent, Confd, Failure, Protected, Registrator, Resource, line};
 use catalog::report::ENTRIES_MAX;
 use catalog::usage::grant_of_status;
 
@@ -151,20 +151,16 @@ fn failing_file(
 fn files_without_protected_services(confd: &Confd) -> impl Iterator<Item = Finding> {
     confd.listings.iter().flat_map(|(name, listing)| {
         let file = format!("{}/{name}", confd.node);
-        listing
-            .protected
-            .iter()
-            .take(LEFT_OUT_MAX)
-            .map(move |protected| Finding {
-                text: line(&format!("{file}: {protected}")),
-                hint: protected.hint().to_owned(),
-                // Otherwise the template expects it, and another proxy may serve it.
-                severity: match protected {
-                    Protected::Unexpected(_) => Severity::Warning,
-                    Protected::Excluded(_) => Severity::Note,
-                },
-                ..Finding::of(Kind::File, &file)
-            })
+        listing.omitted().map(move |(protected, text)| Finding {
+            text: format!("{}: {text}", line(&file)),
+            hint: protected.hint().to_owned(),
+            // Otherwise the template expects it, and another proxy may serve it.
+            severity: match protected {
+                Protected::Unexpected(_) => Severity::Warning,
+                Protected::Excluded(_) => Severity::Note,
+            },
+            ..Finding::of(Kind::File, &file)
+        })
     })
 }
 

@@ -49,6 +49,8 @@ pub struct Keys {
     /// Includes those of workers, which take no clients.
     pub proxies: Vec<FrontEnd>,
     pub served: Served,
+    /// The services that any file leaves out for their protection, each with a line that names the file and the fix.
+    pub omitted: Vec<(String, String)>,
     /// The services that any template asks for by name.
     pub(crate) named_by_templates: BTreeSet<String>,
     /// Whether a DNS server reports. Only a view that calls [`Self::add_status`] knows.
@@ -128,6 +130,14 @@ impl Keys {
             self.expects_proxy |= key == expected::proxy_key(self.registry());
             if let Some(Agent::Confd(confd)) = Agent::from_json(value) {
                 self.served.add(&confd);
+                for (name, listing) in &confd.listings {
+                    self.omitted
+                        .extend(listing.omitted().map(|(protected, text)| {
+                            let text =
+                                format!("{}/{name}: {text}; {}", confd.node, protected.hint());
+                            (protected.service().to_owned(), text)
+                        }));
+                }
                 let prefixes = confd
                     .listings
                     .values()

@@ -342,6 +342,7 @@ fn evaluate_ports(
     let declared = eligible.iter().filter(|one| !claimed.contains(&one.port));
     let has_several_ports = declared.count() + ignored > 1;
     let is_only_port = eligible.len() == 1;
+    let protected_paths = draft::protected_paths(&routes);
     let draft = Draft {
         container,
         rules,
@@ -352,6 +353,7 @@ fn evaluate_ports(
         routes: Vec::new(),
         proxy_check: None,
         main_ports: main_ports.as_ref(),
+        protected_paths: &protected_paths,
         is_protected_without_route: has_protection && routes.values().all(Vec::is_empty),
     };
     for candidate in eligible {

@@ -12,3 +12,6 @@ services:
   - {name: worn, instance: b, address: 10.0.0.7, port: 80, weight: 0}
   - {name: dns, instance: a, address: 10.0.0.4, port: 53, proto: udp}
   - {name: "odd; } name", instance: a, address: 10.0.0.5, port: 80}
+  # DNS would answer with the protected instance too.
+  - {name: mixed, instance: a, address: 10.0.0.8, port: 80}
+  - {name: mixed, instance: b, address: 10.0.0.9, port: 80, route: mixed.example, options: {allow: [10.0.0.0/8]}}

@@ -29,7 +29,7 @@ const HAPROXY: [&str; 2] = [
 ];
 const TERA: [&str; 2] = [
     "{src: t.tera, dest: /d, keys: [/services/]}",
-    "{{ services(state='all') }} {{ routes(held=true) }} {{ routes(per_host=true, enforces='allow') }}",
+    "{{ services(state='all') }} {{ services(protected=false) }} {{ routes(held=true) }} {{ routes(per_host=true, enforces='allow') }}",
 ];
 const GO: [&str; 2] = [
     "{src: t.tmpl, dest: /d, keys: [/services/]}",
@@ -121,6 +121,7 @@ fn record_changes() -> impl Strategy<Value = Change> {
         json!({"weight": 5}),
         json!({"container": {"id": "c", "name": "c", "image": "i", "port": 80, "started_at": "", "process": "boot/n/1/2"}}),
         json!({"tags": ["new"]}),
+        json!({"origin": {"protected_paths": ["/admin"]}}),
         json!({"port": "damaged"}),
     ]);
     let routes = select(vec![

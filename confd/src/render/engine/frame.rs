@@ -5,7 +5,7 @@
 
 use std::cell::RefCell;
 
-use catalog::agent::Protected;
+use catalog::agent::{Omission, Protected};
 
 use super::{Globals, Host, Lookup};
 use crate::render::fragments::Assembly;
@@ -117,11 +117,12 @@ pub(super) enum Protection {
 impl Protection {
     /// Reports a protected service that it leaves out.
     pub(super) fn admits(self, entry: &Entry) -> bool {
-        if !entry.is_protected() {
+        let Some(bypass) = &entry.registration.bypass else {
             return self != Self::With;
-        }
+        };
         let admits = |frame: &mut Frame| {
-            if self == Self::Default && frame.globals.proxy.is_none() {
+            let proxy = frame.globals.proxy.as_deref();
+            if self == Self::Default && proxy.is_none() {
                 frame.reader.record_protected_instance();
                 return true;
             }
@@ -130,10 +131,13 @@ impl Protection {
                 Self::Default => Protected::Unexpected(service),
                 _ => Protected::Excluded(service),
             };
-            if frame.reader.record_protected(protected.clone()) {
-                let note = format!("{protected}; {}", protected.hint());
-                frame.reader.note(note);
-            }
+            frame.reader.record_protected(protected, || Omission {
+                is_part: bypass.is_part,
+                cause: match proxy {
+                    Some(proxy) => format!("{}; {proxy}", bypass.cause),
+                    None => bypass.cause.clone(),
+                },
+            });
             false
         };
         matches!(self, Self::Any | Self::With) || with_frame(admits) == Some(true)

@@ -1,6 +1,7 @@
 //! Pure: Connects both engines with `crate::routing`: reads records, locks and certificates for it, and records its side
 //! files and notes in the render.
 
+use catalog::agent::{Omission, Protected};
 use catalog::fleet::Role;
 use catalog::record::Record;
 use catalog::table::{Claim, Table};
@@ -135,6 +136,10 @@ pub(super) fn find(frame: &mut Frame, request: &Request<'_>) -> Found {
     }
     for closed in output.closed {
         reader.record_closed(closed);
+    }
+    for (service, cause) in output.omitted {
+        let is_part = true;
+        reader.record_protected(Protected::Excluded(service), || Omission { is_part, cause });
     }
     // The built-in proxies have findings of their own for that.
     if !request.is_built_in {

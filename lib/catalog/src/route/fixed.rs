@@ -47,8 +47,9 @@ impl fmt::Display for ClosedRoute {
     }
 }
 
-/// The path prefixes at which a service gets only requests that have passed a protection. `routes` are all its routes.
-pub(crate) fn protected_paths<'a>(routes: &[&'a Route]) -> BTreeSet<&'a str> {
+/// The path prefixes at which an address gets only requests that have passed a protection. `routes` are all its routes.
+#[must_use]
+pub fn protected_paths<'a>(routes: &[&'a Route]) -> BTreeSet<&'a str> {
     let parts = routes.iter().flat_map(|route| &route.options.closed_parts);
     let all: Vec<&Route> = routes.iter().copied().chain(parts).collect();
     // Another host name may serve the same path without a protection.

@@ -14,6 +14,25 @@ pub enum Protected {
     Excluded(String),
 }
 
+/// The details of a [`Protected`], which version 0.8 does not report.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Omission {
+    /// Whether only some of the service's instances are left out.
+    pub is_part: bool,
+    /// Names a container with its route or label, and what shows that the file is a proxy's.
+    pub cause: String,
+}
+
+impl Omission {
+    /// `headline` is the text of its [`Protected`].
+    #[must_use]
+    pub fn text(&self, headline: &str) -> String {
+        let part = if self.is_part { "a part of " } else { "" };
+        format!("{part}{headline}: {}", self.cause)
+    }
+}
+
 impl Protected {
     #[must_use]
     pub fn service(&self) -> &str {
@@ -26,7 +45,8 @@ impl Protected {
         match self {
             Self::Unexpected(_) => {
                 "serve it by its label muster.route with the template nginx or haproxy, or remove its protection labels. In Tera's \
-                 services(), protected=\"any\" lists it for a template that protects it itself, and protected=false makes this a note"
+                 services(), protected=\"any\" lists it for a template that protects it itself, and protected=false makes this a note. \
+                 A Go template gets it from getvs"
             }
             Self::Excluded(_) => {
                 "to serve it here, use its label muster.route with the template nginx or haproxy, or remove its protection labels"

@@ -225,12 +225,9 @@ async fn trace_address(
     let served = served.find(|one| one.route.matches(&requested.host, &requested.path));
     let awaited = verdict.route_for(requested).map(|one| one.service);
     let owner = served.map(|route| route.service).or(awaited);
-    for file in &keys.served.files {
-        for protected in &file.listing.protected {
-            if Some(protected.service()) == owner {
-                let text = format!("{}: {protected}; {}", file.name, protected.hint());
-                trace.note("template", text);
-            }
+    for (omitted, text) in &keys.omitted {
+        if Some(omitted.as_str()) == owner {
+            trace.note("template", text);
         }
     }
     if let Some(owner) = owner {

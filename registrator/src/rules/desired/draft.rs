@@ -1,7 +1,7 @@
 //! Builds the record for one port and endpoint: names, tags, weight and state.
 //! Layouts are applied later.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::instance::instance;
 use catalog::layout::registrator_id;
@@ -36,8 +36,20 @@ pub(super) struct Draft<'a> {
     pub(super) proxy_check: Option<&'a ProxyCheck>,
     /// The numbers of the ports that `muster.name` stands for, if it applies to all ports.
     pub(super) main_ports: Option<&'a BTreeSet<u16>>,
+    /// See [`protected_paths`].
+    pub(super) protected_paths: &'a BTreeMap<Port, Vec<String>>,
     /// See [`record::Origin::protected`].
     pub(super) is_protected_without_route: bool,
+}
+
+/// The paths that the routes of each port protect. Of several named ports with one number, only the first gets the routes.
+pub(super) fn protected_paths(routes: &BTreeMap<Port, Vec<Route>>) -> BTreeMap<Port, Vec<String>> {
+    let by_port = routes.iter().filter_map(|(port, routes)| {
+        let routes: Vec<&Route> = routes.iter().collect();
+        let paths = catalog::route::fixed::protected_paths(&routes);
+        (!paths.is_empty()).then(|| (*port, paths.into_iter().map(str::to_owned).collect()))
+    });
+    by_port.collect()
 }
 
 /// See [`record::Container::engine`].
@@ -225,6 +237,12 @@ impl Draft<'_> {
             ownership::mark_lost_routes(&self.routes, &claimant, &rules.owners, warnings);
         if self.is_protected_without_route {
             record.origin.get_or_insert_default().protected = true;
+        }
+        if self.routes.is_empty()
+            && let Some(paths) = self.protected_paths.get(&port)
+        {
+            let origin = record.origin.get_or_insert_default();
+            origin.protected_paths.clone_from(paths);
         }
         for name in &container.setup.project_services {
             if record.login_hosts().any(|host| host == name) {

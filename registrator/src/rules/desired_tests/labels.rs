@@ -40,6 +40,29 @@ fn names_as_upstream_gives_them() {
     assert_eq!(decide(&named, &upstream), want);
 }
 
+#[test]
+fn a_second_name_of_a_port_is_marked_with_the_paths_that_its_routes_protect() {
+    let mut rules = rules(&["10.0.0.1"], &[]);
+    rules.internal = true;
+    for (number, expected) in [("8080", &["/admin"][..]), ("9090", &[])] {
+        let labels = [
+            ("muster.ports.admin.port", "8080"),
+            ("muster.ports.admin.route", "a.test/admin"),
+            ("muster.ports.admin.route.allow", "10.0.0.0/8"),
+            ("muster.ports.site.port", number),
+            ("muster.ports.site.route", "a.test"),
+        ];
+        let evaluation = evaluate(&labelled(&base(), &labels), &rules, State::Up, "now");
+        let mut marked = Vec::new();
+        for verdict in &evaluation.verdicts {
+            if let Outcome::Registered(record) = &verdict.outcome {
+                marked.extend(record.marked_paths());
+            }
+        }
+        assert_eq!(marked, expected, "{number}");
+    }
+}
+
 /// Name, port and routes of each record.
 fn routed(container: &Container, rules: &Rules) -> Vec<String> {
     let evaluation = evaluate(container, rules, State::Up, "now");
