@@ -42,7 +42,8 @@ services:
     entrypoint: [haproxy, -W, -S, /run/muster/master.sock, -f, /run/muster/haproxy.cfg, -p, /run/muster/haproxy.pid]
     user: "65532:65532"
     ports:
-      - ${HAPROXY_PORT:-8081}:8080
+      # IPv4 only: Docker forwards an IPv6 client from its private gateway address, which private names and allowlists may admit.
+      - 0.0.0.0:${HAPROXY_PORT:-8081}:8080
     volumes:
       - haproxy:/run/muster
     depends_on:

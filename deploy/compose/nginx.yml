@@ -45,7 +45,8 @@ services:
     user: "65533:65533"
     pid: host
     ports:
-      - ${HTTP_PORT:-80}:8080
+      # IPv4 only: Docker forwards an IPv6 client from its private gateway address, which private names and allowlists may admit.
+      - 0.0.0.0:${HTTP_PORT:-80}:8080
     volumes:
       - nginx-files:/run/muster
     depends_on:

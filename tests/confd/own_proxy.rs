@@ -134,7 +134,7 @@ impl Site {
             let confd = containers.first().map_or("", Container::id);
             let line = line
                 .replace("--name=confd", "")
-                .replace("--publish 8080:8080", "")
+                .replace("--publish 0.0.0.0:8080:8080", "")
                 .replace("=confd", &format!("={confd}"))
                 .replace(
                     "$GRANT",

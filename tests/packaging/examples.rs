@@ -442,3 +442,32 @@ fn twenty_engine_restarts_give_no_answer_of_the_wrong_service() {
     }
     assert_eq!(wrong_in_all.into_inner(), 0);
 }
+
+/// Docker would give a public IPv6 client its gateway's private address.
+#[test]
+fn the_proxies_of_the_examples_are_published_on_ipv4_only() {
+    for file in [
+        "deploy/compose/nginx.yml",
+        "deploy/compose/haproxy.yml",
+        "docs/guides/own-proxy.md",
+        "docs/guides/template-recipes.md",
+        "docs/migrate/from-confd.md",
+    ] {
+        let text = std::fs::read_to_string(programs::source().join(file)).unwrap();
+        let lines = text
+            .lines()
+            .filter(|line| !line.trim_start().starts_with('#'));
+        let words: Vec<&str> = lines
+            .flat_map(str::split_whitespace)
+            .filter(|word| *word != "-")
+            .collect();
+        let settings = words
+            .windows(2)
+            .filter(|pair| matches!(pair[0], "--publish" | "ports:"));
+        let ports: Vec<&str> = settings.map(|pair| pair[1]).collect();
+        assert!(
+            !ports.is_empty() && ports.iter().all(|port| port.contains("0.0.0.0:")),
+            "{file}: {ports:?}"
+        );
+    }
+}
