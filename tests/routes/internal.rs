@@ -13,7 +13,7 @@ use end_to_end::{http, port, programs, wait};
 use serde_json::{Value, json};
 
 use super::fronts::{Front, Kind, assert_rows};
-use super::{MUSTER, echo, prints};
+use super::{Fixture, MUSTER, echo, prints};
 
 const PUBLIC: &str = "203.0.113.9";
 
@@ -252,5 +252,61 @@ fn a_connection_from_a_public_address_is_refused_whatever_it_claims() {
         up.signal(end_to_end::process::Signal::TERM);
         up.wait_exit(wait::LONG);
         assert!(found.is_ok(), "{proxy}: {found:?}");
+    }
+}
+
+#[test]
+fn doctor_and_explain_name_a_container_that_passes_on_a_public_client() {
+    for proxy in ["nginx", "haproxy"] {
+        let fixture = Fixture::without_engine(proxy, &[]);
+        let (endpoint, listen) = (fixture.store.clone(), fixture.proxy);
+        let ask = |sender: &str, host: &str, client: &str| {
+            let mut curl = Command::new("curl");
+            curl.args([
+                "-so/dev/null",
+                "-w%{http_code}",
+                "--noproxy",
+                "*",
+                "--interface",
+                sender,
+            ]);
+            curl.args([
+                format!("-HHost:{host}"),
+                format!("-HX-Forwarded-For:{client}"),
+                listen.to_string(),
+            ]);
+            String::from_utf8(curl.output().unwrap().stdout).unwrap()
+        };
+        let mut front = echo::record(
+            ("front", "a"),
+            echo::service("front"),
+            &[json!({"host": "shop.example"})],
+        );
+        front["container"] =
+            json!({"id": "c", "name": "front-1", "image": "i", "port": 80, "started_at": ""});
+        front["addresses"] = json!(
+            ["127.0.0.1", "127.0.0.2"].map(|address| json!({"address": address, "family": "ipv4"}))
+        );
+        echo::put_value(&endpoint, "/services/front/a", &front);
+        echo::register(&endpoint, "api", echo::service("api"), &["api.internal/"]);
+        wait::until("the route", wait::LONG, || {
+            let status = ask("127.0.0.2", "api.internal", "10.0.0.1");
+            (status == "200").then_some(()).ok_or(status)
+        });
+
+        // A sender that the proxy does not serve may be a tunnel.
+        assert_eq!(ask("127.0.0.2", "shop.example", PUBLIC), "200");
+        assert_eq!(ask("127.0.0.3", "api.internal", PUBLIC), "403");
+        let texts = ["note caller", "answers 403 to 127.0.0.3"];
+        prints(&endpoint, &["explain", "api.internal"], 0, &texts);
+
+        assert_eq!(ask("127.0.0.2", "api.internal", PUBLIC), "403");
+        let line = r#"proxy_set_header X-Forwarded-For ""; proxy_set_header X-Real-IP "";"#;
+        let texts = ["answers 403 to the container front-1 (127.0.0.2)", line];
+        prints(&endpoint, &["explain", "api.internal"], 1, &texts);
+        prints(&endpoint, &["doctor"], 1, &texts);
+        let manual = std::fs::read_to_string(programs::source().join("docs/guides/routes.md"));
+        assert!(manual.unwrap().contains(line));
+        fixture.stop();
     }
 }

@@ -5,6 +5,7 @@ mod summary;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
@@ -29,7 +30,7 @@ pub struct Query {
     pub route: Option<String>,
     /// Only the routes of these services; empty for all.
     pub services: Vec<String>,
-    /// Only routes with recent errors, or with an instance that has not recovered from a failure.
+    /// Only routes with recent errors or [`RouteSample::forwarders`], or with an instance that has not recovered from a failure.
     pub only_errors: bool,
     /// The window. It begins up to one step earlier.
     pub seconds: u32,
@@ -237,6 +238,9 @@ pub struct RouteSample {
     /// Each complete step, the latest first.
     pub history: Vec<Counts>,
     pub changes: Vec<Change>,
+    /// The private senders that have passed on a public client's address within the window, and that the proxy has refused.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub forwarders: Vec<IpAddr>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

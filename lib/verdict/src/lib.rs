@@ -2,13 +2,15 @@
 //!
 //! `routes.rs` judges a route by the steps of its `trace`, and `outages.rs` the containers and engines that do not work.
 //! `graph.rs` judges one call between services, `chain.rs` follows the calls of one service, and `services.rs` lists their faults.
-//! `traffic.rs` adds the clients' errors, `hosts.rs` the hosts and `agents.rs` the files. Each result is a [`Finding`].
+//! `traffic.rs` adds the clients' errors, `forwarders.rs` the callers that a private name refuses,
+//! `hosts.rs` the hosts and `agents.rs` the files. Each result is a [`Finding`].
 //! `names.rs` has the projects that wait for a name. `instances.rs` sums them up as the health of each instance and service.
 //! Only `muster doctor` asks for the notes of `guessed_ports.rs`.
 
 pub mod agents;
 mod chain;
 mod finding;
+mod forwarders;
 mod graph;
 mod guessed_ports;
 pub mod hosts;
@@ -114,6 +116,7 @@ pub fn judge(keys: &Keys) -> Verdict<'_> {
     all.extend(verdict.closed_routes().map(|(_, finding)| finding));
     all.extend(verdict.unrouted().map(|(_, finding)| finding));
     all.extend(verdict.add_failing_requests());
+    all.extend(verdict.refused_callers(&keys.traffic));
     all.extend(keys.reported.values().flatten().cloned());
     all.extend(verdict.graph.notes());
     all.sort_by_key(|one| !one.is_warning());

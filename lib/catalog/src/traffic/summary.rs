@@ -2,6 +2,7 @@
 //! all show this result.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
@@ -49,6 +50,9 @@ pub struct RouteSummary {
     pub history: Vec<Figures>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<Change>,
+    /// See [`RouteSample::forwarders`]. Each has the host of the proxy that has refused it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub forwarders: Vec<(String, IpAddr)>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -93,7 +97,7 @@ impl Summary {
             seconds: query.seconds,
             ..Self::default()
         };
-        let mut routes = BTreeMap::<String, Vec<RouteSample>>::new();
+        let mut routes = BTreeMap::<String, Vec<(String, RouteSample)>>::new();
         for (name, answer) in answers {
             let sample = match answer {
                 Err(reason)
@@ -113,10 +117,13 @@ impl Summary {
                 let reason = format!("began to count {} s ago", sample.seconds);
                 summary.partial.insert(name.clone(), reason);
             }
-            summary.front_ends.push(name);
             for (route, sample) in sample.routes {
-                routes.entry(route).or_default().push(sample);
+                routes
+                    .entry(route)
+                    .or_default()
+                    .push((name.clone(), sample));
             }
+            summary.front_ends.push(name);
         }
         let routes = routes.into_iter();
         summary.routes = routes
@@ -176,16 +183,19 @@ impl Summary {
 }
 
 impl RouteSummary {
-    fn new(route: String, mut samples: Vec<RouteSample>) -> Self {
+    /// Each sample has the host of its proxy.
+    fn new(route: String, mut samples: Vec<(String, RouteSample)>) -> Self {
         // All front ends see the same changes. The last one has seen them for longest.
-        samples.sort_by_key(|one| one.history.len());
+        samples.sort_by_key(|(_, sample)| sample.history.len());
         let mut summary = Self {
             route,
             ..Self::default()
         };
         let mut instances = BTreeMap::<_, (InstanceSample, Vec<Streak>)>::new();
         let (mut window, mut history) = (Counts::default(), Vec::new());
-        for sample in samples {
+        for (host, sample) in samples {
+            let senders = sample.forwarders.iter();
+            (summary.forwarders).extend(senders.map(|sender| (host.clone(), *sender)));
             for (instance, one) in sample.instances {
                 let (sum, streaks) = instances.entry(instance).or_default();
                 streaks.push(one.streak);

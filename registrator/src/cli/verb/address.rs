@@ -361,7 +361,13 @@ async fn trace_route(
         let asked = proxies.iter().map(|proxy| ask(proxy, blank.clone()));
         join_all(asked).await.iter().any(|branch| branch.has_failed)
     };
-    Box::pin(trace_traffic(trace, kv, served.route, fails_again)).await;
+    Box::pin(trace_traffic(
+        trace,
+        kv,
+        (served.route, verdict),
+        fails_again,
+    ))
+    .await;
     if !trace.has_failed && needs_dns(&requested.host) {
         let host = &requested.host;
         trace.note("name", format!("not looked up; if clients cannot find {host}, point it to a proxy's host in DNS or /etc/hosts"));

@@ -9,6 +9,7 @@ use etcd_client::KvClient;
 use futures::future::select;
 use store_client::dial::reachable;
 use tokio::time::{sleep, timeout};
+use verdict::Verdict;
 use verdict::trace::Trace;
 
 use crate::observe::hung_proxy;
@@ -58,12 +59,19 @@ pub(super) async fn await_response(
 pub(super) async fn trace_traffic(
     trace: &mut Trace,
     kv: &KvClient,
-    route: &Route,
+    (route, verdict): (&Route, &Verdict<'_>),
     fails_again: impl AsyncFn() -> bool,
 ) {
     let query = Query::of_route(route);
     let read = async || store_client::traffic::read(kv, &query).await;
     let summary = read().await;
+    for finding in (summary.iter()).flat_map(|summary| verdict.refused_callers(summary)) {
+        if finding.is_warning() {
+            trace.fail::<()>("caller", finding.text, finding.hint);
+        } else {
+            trace.note("caller", format!("{}; {}", finding.text, finding.hint));
+        }
+    }
     let mut routes = summary.iter().flat_map(|summary| &summary.routes);
     if trace.has_failed || routes.all(|route| route.problems().next().is_none()) {
         return trace.traffic(summary, &Summary::default());

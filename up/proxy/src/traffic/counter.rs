@@ -2,6 +2,7 @@
 //! after it has dropped them. Times are milliseconds since counting began.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use catalog::traffic::{
@@ -24,6 +25,8 @@ const RECENT_STEPS_MAX: u32 = 60 / STEP_SECONDS;
 const RELOAD_MS: u64 = 1000;
 /// Changes and former instances of one route. Beyond this, as in a crash loop, the oldest are dropped.
 const PAST_MAX: usize = 200;
+/// The refused forwarders of one route; a report names no more. Beyond this, the oldest are dropped.
+const FORWARDERS_MAX: usize = 4;
 
 /// The requests of one proxy.
 #[derive(Debug, Default)]
@@ -71,6 +74,8 @@ struct Route {
     mended: u32,
     changes: VecDeque<(u64, Instance, bool)>,
     durations: Histogram,
+    /// See [`RouteSample::forwarders`]. Each has the step of its last request, and the latest is last.
+    forwarders: Vec<(IpAddr, u32)>,
 }
 
 #[derive(Debug, Default)]
@@ -210,6 +215,13 @@ impl Counter {
             server.series.count(step, request);
         } else {
             route.own.count(step, request);
+            if let Some(sender) = request.forwarder {
+                route.forwarders.retain(|(known, _)| *known != sender);
+                if route.forwarders.len() == FORWARDERS_MAX {
+                    route.forwarders.remove(0);
+                }
+                route.forwarders.push((sender, step));
+            }
         }
     }
 
@@ -229,6 +241,7 @@ impl Counter {
                 && (!query.only_errors
                     || route.tally(recent).errors > 0
                     || route.series().any(|one| one.abandoned(recent) > 0)
+                    || route.forwarders(first).next().is_some()
                     || route.has_streak())
         };
         let routes = self.routes.iter().filter(is_wanted).map(|route| {
@@ -321,6 +334,11 @@ impl Route {
         self.left.is_none() && series.any(|series| !series.failures.is_empty())
     }
 
+    fn forwarders(&self, first: u32) -> impl Iterator<Item = IpAddr> {
+        let all = self.forwarders.iter();
+        all.filter_map(move |(sender, step)| (*step >= first).then_some(*sender))
+    }
+
     fn tally(&self, first: u32) -> Tally {
         let mut sum = Tally::default();
         self.series()
@@ -387,6 +405,7 @@ impl Route {
         RouteSample {
             service: self.service.clone(),
             instances: servers.chain(own).collect(),
+            forwarders: self.forwarders(first).collect(),
             ..RouteSample::default()
         }
     }

@@ -6,11 +6,14 @@
 //! <70>1 "MARK ROUTE 200 0.012 -GET 10.0.0.1:80, 10.0.0.2:80"
 //! ```
 //!
-//! The method follows haproxy's termination state, and `/asset` marks the request for an icon, a style sheet or the like. Both are
-//! optional.
+//! The method follows haproxy's termination state, and `/asset` marks the request for an icon, a style sheet or the like. `/IP` names a
+//! private sender that passes on a public client's address. All three are optional.
+
+use std::net::IpAddr;
 
 /// nginx's status for a client that has left before the response.
 const CLIENT_LEFT: u16 = 499;
+const FORBIDDEN: u16 = 403;
 /// A server's usual status for a method that it does not know.
 const NOT_IMPLEMENTED: u16 = 501;
 /// The methods of browsers and APIs. A scanner tries others too.
@@ -30,6 +33,8 @@ pub(super) struct Request<'a> {
     pub(super) outcome: Outcome,
     /// Whether it asks for a static file, which often works while all pages fail.
     pub(super) is_asset: bool,
+    /// The sender, if it has passed on a public client's address and got 403.
+    pub(super) forwarder: Option<IpAddr>,
 }
 
 /// What a request shows about the health of its instance.
@@ -55,6 +60,7 @@ impl<'a> Request<'a> {
             duration_ms: None,
             outcome: Outcome::Abandoned,
             is_asset: false,
+            forwarder: None,
         }
     }
 }
@@ -87,6 +93,7 @@ pub(super) fn parse<'a>(line: &'a str, mark: &str) -> Option<Request<'a>> {
         ms.saturating_mul(10).saturating_add(digit)
     });
     let (end, kind) = end.split_once('/').unwrap_or((end, ""));
+    let (kind, sender) = kind.split_once('/').unwrap_or((kind, kind));
     let is_unusual = || end.len() > 2 && !USUAL_METHODS.iter().any(|method| end.ends_with(method));
     let outcome = match status {
         CLIENT_LEFT if ms >= PATIENCE_MS => Outcome::Abandoned,
@@ -99,6 +106,7 @@ pub(super) fn parse<'a>(line: &'a str, mark: &str) -> Option<Request<'a>> {
         route,
         outcome,
         is_asset: kind == "asset",
+        forwarder: (status == FORBIDDEN).then(|| sender.parse().ok()).flatten(),
         // An internal redirect, as to an error page, adds a colon and the servers of that page.
         server: words
             .take_while(|word| *word != ":")

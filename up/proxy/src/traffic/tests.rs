@@ -360,6 +360,7 @@ fn a_million_names_add_no_series() {
                     &line::Request {
                         outcome: line::Outcome::Answered,
                         is_asset: false,
+                        forwarder: None,
                         route,
                         server: &name,
                         class: 3,
@@ -378,4 +379,29 @@ fn a_million_names_add_no_series() {
         )),
         "{last}"
     );
+}
+
+#[test]
+fn a_sender_counts_as_a_refused_forwarder_only_if_the_proxy_has_refused_it() {
+    for (words, expected) in [
+        ("r 403 0.000 -GET/10.0.0.1 ", Some("10.0.0.1")),
+        ("r 403 0.000 -GET/asset/fd00::1 ", Some("fd00::1")),
+        ("r 403 0 PRGET/-/10.0.0.1 <NOSRV>", Some("10.0.0.1")),
+        ("r 403 0 PRGET/-/- <NOSRV>", None),
+        ("r 403 0.000 -GET ", None),
+        ("r 403 0.000 -GET/10.0.0.1 1", None),
+        ("r 503 0 SCGET/-/10.0.0.1 <NOSRV>", None),
+    ] {
+        let mut counter = counter();
+        count(&mut counter, 1, 2, words);
+        let mut senders = |second| {
+            let route = summary(&mut [&mut counter], second).routes.remove(0);
+            let senders = route.forwarders.into_iter();
+            senders
+                .map(|(_, sender)| sender.to_string())
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(senders(2), expected.as_slice(), "{words}");
+        assert!(senders(120).is_empty(), "{words}");
+    }
 }
