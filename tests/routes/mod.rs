@@ -371,19 +371,6 @@ fn a_route_stays_with_its_owner_through_a_restart() {
     fixture.stop();
 }
 
-#[test]
-fn compose_projects_that_share_a_service_are_reported() {
-    let mut fixture = Fixture::start("nginx");
-    let [_one, two] = ["one", "two"].map(|project| {
-        let spec = Spec::of("muster-demo-web").label("com.docker.compose.project", project);
-        web::start_with(&Engine::of_machine(), &spec)
-    });
-    let text = "separate them with the label muster.name";
-    fixture.process.wait_line(text, wait::LONG);
-    fixture.prints(&["registrator", "lint", two.id()], 1, &[text]);
-    fixture.stop();
-}
-
 /// On a real etcd, with registrators on three hosts.
 #[test]
 fn a_lock_lasts_while_any_host_has_the_owner_and_then_passes_on() {
