@@ -89,12 +89,27 @@ fn a_protected_route_is_held_until_its_container_is_removed(proxy: &str) {
     };
     let protected = |name: &str| start(part(name).label("muster.route.allow", "192.0.2.1"));
     let [killed, paused, missed] = ["killed", "paused", "missed"].map(protected);
-    let paths = ["/killed", "/paused", "/missed"];
+    let crashed = start(
+        part("crashed")
+            .label("muster.route.allow", "192.0.2.1")
+            .option("--rm"),
+    );
+    let paths = ["/killed", "/paused", "/crashed", "/missed"];
     for path in paths {
         becomes(fixture.proxy, &host, path, 403);
     }
     let site = start(Spec::web(&host).label("muster.route", &host));
     let open = start(part("open"));
+    // A stopped trial must not take that route while its owner is down.
+    fixture.answers(&host, "/open", &open, "/open");
+    let trial = Spec::web(&format!("trial-{host}")).label("muster.route", &format!("{host}/open"));
+    let trial = start(trial.label("muster.route.allow", "192.0.2.1"));
+    fixture.prints(
+        &["routes", &host],
+        0,
+        &[&format!("service open-{host} had it before")],
+    );
+    trial.docker(&["kill"]);
     // The unprotected route shows when a hold that began later has ended.
     let outlast_hold = |fixture: &Fixture| {
         fixture.answers(&host, "/open", &open, "/open");
@@ -104,8 +119,24 @@ fn a_protected_route_is_held_until_its_container_is_removed(proxy: &str) {
     };
     killed.docker(&["kill"]);
     paused.pause();
+    // Only the end of a container that has been seen working is a crash.
+    wait::until("the container to be expected", wait::LONG, || {
+        let files = std::fs::read_dir(fixture.data.path()).unwrap().flatten();
+        let mut lists =
+            files.filter(|file| file.file_name().to_string_lossy().starts_with("expected-"));
+        let list = lists
+            .next()
+            .and_then(|file| std::fs::read_to_string(file.path()).ok());
+        let list = list.unwrap_or_default();
+        list.contains(crashed.id()).then_some(()).ok_or(list)
+    });
+    let pid = crashed.inspect("{{.State.Pid}}").unwrap();
+    let killer = std::process::Command::new("kill")
+        .args(["-KILL", pid.trim()])
+        .status();
+    assert!(killer.unwrap().success());
     outlast_hold(&fixture);
-    for path in &paths[..2] {
+    for path in &paths[..3] {
         becomes(fixture.proxy, &host, path, 503);
     }
     let texts = [
@@ -121,8 +152,15 @@ fn a_protected_route_is_held_until_its_container_is_removed(proxy: &str) {
     for path in paths {
         becomes(fixture.proxy, &host, path, 503);
     }
+    let (name, dismissal) = (
+        format!("crashed-{host}"),
+        format!("run `muster drain crashed-{host}`"),
+    );
+    fixture.prints(&["routes", &host], 0, &[&dismissal]);
+    fixture.prints(&["drain", &name], 0, &[]);
     killed.docker(&["rm"]);
     fixture.answers(&host, "/killed", &site, "/killed");
+    fixture.answers(&host, "/crashed", &site, "/crashed");
     becomes(fixture.proxy, &host, "/missed", 503);
     fixture.stop();
 }

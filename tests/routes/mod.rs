@@ -92,7 +92,7 @@ struct Fixture {
     process: Process,
     proxy: SocketAddr,
     store: String,
-    _data: tempfile::TempDir,
+    data: tempfile::TempDir,
 }
 
 impl Fixture {
@@ -134,7 +134,7 @@ impl Fixture {
             process,
             proxy: address,
             store,
-            _data: data,
+            data,
         }
     }
 

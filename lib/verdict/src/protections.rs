@@ -3,6 +3,7 @@
 
 use catalog::agent::{ClosedRoute, LEFT_OUT_MAX, line};
 use catalog::record::Record;
+use catalog::report::ContainerState;
 use catalog::route::{Route, lock};
 use catalog::table::RejectedClaim;
 
@@ -60,14 +61,22 @@ impl Verdict<'_> {
         let is_down = route.instances().is_empty() && route.withheld.is_empty();
         let held = self.keys.held_by.get(&name).filter(|_| is_down)?;
         let (container, host) = (word(&held.container), line(&held.host));
+        let is_removed = route.outages.iter().any(|(_, outage)| {
+            outage.container == held.container && outage.state == ContainerState::Gone
+        });
+        let (until, release) = if is_removed {
+            let until =
+                format!("until the crash of the container {container} on {host} is dismissed");
+            (until, "muster drain")
+        } else {
+            let until = format!("as long as the container {container} exists on {host}");
+            (until, "docker rm --force")
+        };
         Some(Finding {
             service: route.service.to_owned(),
-            text: format!(
-                "{} is protected, so it answers 503 as long as the container {container} exists on {host}",
-                route.route
-            ),
+            text: format!("{} is protected, so it answers 503 {until}", route.route),
             hint: format!(
-                "to release the route, run `docker rm --force {container}` on {host} unless that host is gone, \
+                "to release the route, run `{release} {container}` on {host} unless that host is gone, \
                  then wait for --route-hold or run `muster ctl del '{}{name}'`",
                 self.keys.lock_prefix()
             ),
