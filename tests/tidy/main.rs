@@ -124,6 +124,17 @@ fn source_files_are_short() {
 }
 
 #[test]
+fn readers_of_labels_only_tighten_an_access() {
+    expect_none(&loosening_faults(&Source::all(&Tree::read())));
+    let bad = Source::new(
+        "registrator/src/rules/a.rs",
+        "route.options.access = more;",
+        false,
+    );
+    assert_eq!(loosening_faults(&[bad]).len(), 1);
+}
+
+#[test]
 fn modules_are_named_by_nouns() {
     expect_none(&name_faults(Tree::read().paths()));
 }
@@ -244,6 +255,24 @@ fn name_faults<'a>(paths: impl Iterator<Item = &'a str>) -> Vec<String> {
 
 /// Fails with all faults, one per line.
 #[track_caller]
+/// No method of `Access` loosens it, but an assignment could.
+fn loosening_faults(sources: &[Source]) -> Vec<String> {
+    let assigns = |source: &&Source| {
+        !source.test_only
+            && source.path.starts_with("registrator/src/rules/")
+            && [".access = ", ".access.clone_from("]
+                .iter()
+                .any(|text| source.code.contains(text))
+    };
+    let fault = |source: &Source| {
+        format!(
+            "{} overwrites an access: call `tighten`, `inherit` or `close`",
+            source.path
+        )
+    };
+    sources.iter().filter(assigns).map(fault).collect()
+}
+
 fn expect_none(faults: &[String]) {
     assert!(
         faults.is_empty(),
