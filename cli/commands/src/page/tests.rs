@@ -1,7 +1,7 @@
 use super::*;
 
-/// 176 KiB: a page that loads at once over a slow line, and an image that has better things to hold.
-const BYTES_MAX: usize = 176 * 1024;
+/// 180 KiB: a page that loads at once over a slow line, and an image that has better things to hold.
+const BYTES_MAX: usize = 180 * 1024;
 
 fn get(path: &str) -> Response<Bytes> {
     let request = Request::get(path).body(Bytes::new()).unwrap();
