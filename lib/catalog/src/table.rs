@@ -417,22 +417,20 @@ mod tests {
     }
 
     #[test]
-    fn one_instance_with_a_password_protects_the_route() {
+    fn a_password_protects_all_instances_and_a_closed_one_affects_only_itself() {
         let with = |access| {
             let mut record = record("a", "i", &["a.test"]);
             record.routes[0].options.access = access;
             record
         };
-        let ranked = [Access::Open, Access::closed("a typo"), password()].map(with);
+        let ranked = [Access::closed("a typo"), Access::Open, password()].map(with);
         for (old, new) in [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1)] {
             let claims = [(1, &ranked[old]), (2, &ranked[new])];
             let table = Table::new(claims.map(|(since, record)| Claim { since, record }));
             assert_eq!(*table.routes[0].route, ranked[old.max(new)].routes[0]);
-            let is_closed_beside_password = old + new == 3;
-            assert_eq!(
-                table.routes[0].instances.len(),
-                2 - usize::from(is_closed_beside_password)
-            );
+            let closed = usize::from(old.min(new) == 0);
+            let counts = (table.routes[0].instances.len(), table.rejected.len());
+            assert_eq!(counts, (2 - closed, closed));
         }
     }
 

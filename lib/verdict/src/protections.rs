@@ -37,6 +37,24 @@ pub(crate) fn closure(route: &Route, records: &[&Record]) -> Option<Finding> {
     })
 }
 
+/// Warns of the first instance whose settings close a route that the other instances serve.
+pub(crate) fn closed_replica(route: &RouteVerdict<'_>) -> Option<Finding> {
+    let mut own = route
+        .rejected
+        .iter()
+        .filter(|claim| claim.route.owned_by.is_none() && claim.record.name == route.service);
+    let finding = own.find_map(|claim| closure(claim.route, &[claim.record]))?;
+    Some(Finding {
+        service: route.service.to_owned(),
+        text: line(&format!(
+            "{} is served only by the other instances: {}",
+            route.route, finding.text
+        )),
+        severity: Severity::Warning,
+        ..finding
+    })
+}
+
 /// Why a claim does not count. Names the container if its own settings close the route.
 #[must_use]
 pub fn rejection(claim: &RejectedClaim<'_>) -> String {

@@ -328,7 +328,11 @@ impl<'a> Verdict<'a> {
         }
         one.reason = worst.map(|(text, _)| agent::line(text));
         let severity = match one.condition {
-            Condition::Routed | Condition::Impaired | Condition::Held => return,
+            Condition::Routed | Condition::Impaired => {
+                one.finding = crate::protections::closed_replica(one);
+                return;
+            }
+            Condition::Held => return,
             Condition::Starting | Condition::Drained | Condition::Stopped => Severity::Note,
             Condition::Failing => Severity::Warning,
         };

@@ -131,7 +131,11 @@ fn by_host<'a>(verdict: &'a Verdict<'_>) -> Vec<(&'a str, &'a Finding)> {
         else {
             continue;
         };
-        let hosts: BTreeSet<&str> = if route.route.closed_reason().is_some() {
+        let is_served = matches!(
+            route.condition,
+            verdict::Condition::Routed | verdict::Condition::Impaired
+        );
+        let hosts: BTreeSet<&str> = if is_served || route.route.closed_reason().is_some() {
             let containers = finding.containers.iter();
             containers
                 .map(|container| container.host.as_str())

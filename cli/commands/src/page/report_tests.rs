@@ -505,7 +505,7 @@ fn a_closed_route_names_its_container_and_is_listed_only_under_that_host() {
     assert_eq!(
         lines(problems, &["text", "hint"]),
         [
-            "a.test is not served: the route is closed by wiki-2 on n2: muster.route.alow: did you mean allow? \
+            "a.test is served only by the other instances: the route is closed by wiki-2 on n2: muster.route.alow: did you mean allow? \
           on n2, correct that label, policy or flag; `muster registrator lint wiki-2` there lists all"
         ]
     );

@@ -100,11 +100,11 @@ impl Access {
         Some(reason.as_deref().unwrap_or(unknown))
     }
 
-    /// Among the instances of one route, the highest decides. A working protection ranks above a closed route.
+    /// Among the instances of one route, the highest decides. A closed instance closes no other one.
     pub(crate) fn precedence(&self) -> u8 {
         match self {
-            Self::Open => 0,
-            Self::Closed { .. } => 1,
+            Self::Closed { .. } => 0,
+            Self::Open => 1,
             Self::Restricted(_) => 2,
         }
     }

@@ -52,9 +52,9 @@ pub(super) fn keys(
     }];
     let routers = routers.map_or(Vec::from_iter(&default), Vec::from_iter);
     let keys = routers.into_iter().flat_map(|router| {
-        // A claimed route with the address of a closed part wins.
+        // A claimed route with the address of a closed part wins, even a closed one.
         let parts = route.options.closed_parts.iter();
-        let all = parts.map(|part| (part, priority(part) - 2));
+        let all = parts.map(|part| (part, priority(part) - 1));
         all.chain([(route, own_priority)])
             .flat_map(move |(route, priority)| {
                 let group = group(route, router, service);
@@ -219,7 +219,7 @@ mod tests {
             [
                 "services/G/loadbalancer/servers/255/url http://10.0.0.1:80",
                 r"routers/G_ff/rule HostRegexp(`^.+\.a\.example$`) && (Path(`/api`) || PathPrefix(`/api/`))",
-                "routers/G_ff/priority -1933988",
+                "routers/G_ff/priority -1933987",
                 "routers/G_ff/service G",
                 "middlewares/G_ff_stripprefix/stripprefix/prefixes/0 /api",
                 "routers/G_ff/middlewares/0 G_ff_stripprefix",
