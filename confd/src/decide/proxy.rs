@@ -128,6 +128,7 @@ fn by_directive(text: &str) -> Option<(Proxy, &str)> {
             }
             ("vcl", ";") => Proxy::Varnish,
             ("server", "") if is_haproxy_server(first, second) => Proxy::Haproxy,
+            ("dispatch", "") if has_port(first) => Proxy::Haproxy,
             ("use_backend" | "default_backend" | "server-template", "") => Proxy::Haproxy,
             ("backend" | "frontend" | "listen", "") if is_name(first) && second.is_empty() => {
                 section = Some(name);
@@ -247,6 +248,7 @@ pub(super) mod tests {
             (Envoy, "endpoints:\n- lb_endpoints:\n  - endpoint: {address: {socket_address: {address: 10.0.0.1}}}"),
             (Envoy, r#"{"lbEndpoints":[{"endpoint":{"address":{"socketAddress":{}}}}]}"#),
             (Varnish, "vcl 4.1;"),
+            (Haproxy, "listen web\n  bind :80\n  dispatch AT"),
             (Varnish, "backend a { .host = \"10.0.0.1\"; .port = \"80\"; }"),
             (Traefik, "http:\n  services:\n    web:\n      loadBalancer:\n        servers:\n          - url: http://AT"),
             (Traefik, "[[tcp.services.db.loadBalancer.servers]]\naddress = \"AT\""),

@@ -67,6 +67,7 @@ fn a_protection_covers_all_records_of_its_address_and_all_instances_of_its_route
         ("1 a.test a.test/admin!; 1", "/admin /admin"),
         ("1 a.test; 1 a.test/admin!", "/admin /admin"),
         ("1 a.test?; 1", "/ /"),
+        ("1 a.test! b.test~", "/"),
         ("1 mark=/admin", "/admin"),
         ("1 mark=all; 1", "/ /"),
         ("1 a.test; 2 a.test!", "/ /"),
@@ -85,6 +86,7 @@ fn a_protection_covers_all_records_of_its_address_and_all_instances_of_its_route
 fn another_containers_protection_leaves_a_harmless_instance_alone() {
     assert_paths(&[
         ("1 a.test; 2 a.test", "- -"),
+        ("1 a.test b.test~", "-"),
         ("1 a.test; 2 a.test!~", "- /"),
         ("1 a.test~; 2 a.test!", "- /"),
         ("1 a.test; 2 a.test?", "- /"),

@@ -7,6 +7,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{ANY_HOST, Route, covers};
+use crate::domain::is_private;
 
 /// A fixed route, or a part of it, that a proxy refuses.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,7 +52,17 @@ impl fmt::Display for ClosedRoute {
 #[must_use]
 pub fn protected_paths<'a>(routes: &[&'a Route]) -> BTreeSet<&'a str> {
     let parts = routes.iter().flat_map(|route| &route.options.closed_parts);
-    let all: Vec<&Route> = routes.iter().copied().chain(parts).collect();
+    let mut all: Vec<&Route> = routes.iter().copied().chain(parts).collect();
+    let is_protected = |route: &&&Route| route.options.access.is_protected();
+    let has_public_protection = all
+        .iter()
+        .filter(is_protected)
+        .any(|route| !is_private(&route.host, &[]));
+    // These show nothing to the clients that a protection is meant for.
+    all.retain(|route| {
+        route.options.access.is_protected()
+            || !(route.owned_by.is_some() || (has_public_protection && route.is_internal(&[])))
+    });
     // Another host name may serve the same path without a protection.
     let is_open = |path: &str| {
         let mut open = all
@@ -104,6 +115,11 @@ mod tests {
             ("a.test a.test/admin! b.test b.test/admin!", "/admin"),
             ("a.test a.test/admin! b.test", ""),
             ("a.test! b.test", ""),
+            ("a.org! a.internal", "/"),
+            ("a.org a.org/admin! a.internal", "/admin"),
+            ("a.org! b.org", ""),
+            ("a.org a.internal!", ""),
+            ("a.internal", ""),
         ] {
             let parse = |text: &str| {
                 let mut route = Route::parse(text.trim_end_matches('!')).unwrap();
