@@ -162,6 +162,25 @@ fn a_protected_route_is_held_until_its_container_is_removed(proxy: &str) {
     fixture.answers(&host, "/killed", &site, "/killed");
     fixture.answers(&host, "/crashed", &site, "/crashed");
     becomes(fixture.proxy, &host, "/missed", 503);
+
+    // The trial protects the route while no other container has it.
+    drop(open);
+    fixture.prints(
+        &[
+            "ctl",
+            "get",
+            &format!("/muster/routes/services/{host}/open"),
+        ],
+        0,
+        &["\"provisional\":true"],
+    );
+    // The wider route may answer between the end of the unprotected owner's hold and the proxy's next reload.
+    wait::until("the trial's hold", wait::LONG, || {
+        let status = fixture.get(&host, "/open")?.status;
+        (status == 503).then_some(()).ok_or(status.to_string())
+    });
+    let recreated = start(part("open"));
+    fixture.answers(&host, "/open", &recreated, "/open");
     fixture.stop();
 }
 

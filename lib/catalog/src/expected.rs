@@ -38,7 +38,12 @@ pub struct Expectations {
     /// The id of the boot in which it was written.
     pub boot: String,
     pub containers: Vec<Expected>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub own_logins: OwnLogins,
 }
+
+/// [`crate::record::Origin::own_logins`] by container id, also for the containers that an operator has stopped.
+pub type OwnLogins = BTreeMap<String, BTreeSet<String>>;
 
 /// A container that is expected to work.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,9 +63,6 @@ pub struct Expected {
     /// The locks of its protected routes, by [`lock::name`]. They stay if the engine removes it because of a crash.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub holds: BTreeMap<String, lock::Lock>,
-    /// See [`crate::record::Origin::own_logins`].
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub own_logins: BTreeSet<String>,
     /// The TCP ports inside the container on which it was seen listening.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub ports: BTreeSet<u16>,

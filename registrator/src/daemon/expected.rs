@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use agent::clock::unix_nanos;
 use agent::process::boot_id;
-use catalog::expected::{self, Expectations, Expected};
+use catalog::expected::{self, Expectations, Expected, OwnLogins};
 use catalog::grant::RECORDS;
 use catalog::report::{ENTRIES_MAX, Ending};
 use store_client::connect::Connector;
@@ -46,12 +47,7 @@ impl Keeper<'_> {
     pub(super) async fn run(self) {
         if self.config.has_statuses() {
             let saved = self.load().await;
-            let askers = saved
-                .containers
-                .iter()
-                .filter(|expected| !expected.own_logins.is_empty());
-            let logins = askers.map(|expected| (expected.id.clone(), expected.own_logins.clone()));
-            self.send(Input::OwnLogins(logins.collect())).await;
+            self.send(Input::OwnLogins(saved.own_logins.clone())).await;
             self.until(|status| status.synced).await;
             let keep = async {
                 self.recall(saved).await;
@@ -198,9 +194,18 @@ impl Keeper<'_> {
         limit: usize,
         mut save: impl AsyncFnMut(Expectations) -> bool,
     ) {
-        let mut saved = None;
-        while self.until(|status| status.expected != saved).await {
-            let current = self.status.borrow().expected.clone();
+        let (mut saved, mut saved_logins) = (None, Arc::default());
+        while self
+            .until(|status| {
+                status.expected.is_some()
+                    && (status.expected != saved || status.own_logins != saved_logins)
+            })
+            .await
+        {
+            let (current, logins) = {
+                let status = self.status.borrow();
+                (status.expected.clone(), Arc::clone(&status.own_logins))
+            };
             let mut chosen: Vec<_> = current.iter().flatten().collect();
             chosen.sort_by_key(|expected| !expected.is_site);
             let containers = chosen
@@ -214,9 +219,10 @@ impl Keeper<'_> {
                     .unwrap_or_else(|| RECORDS.to_owned()),
                 boot: boot_id().to_owned(),
                 containers: containers.collect(),
+                own_logins: OwnLogins::clone(&logins),
             };
             if save(list).await {
-                saved = current;
+                (saved, saved_logins) = (current, logins);
             }
             sleep(pause).await;
         }
@@ -336,13 +342,15 @@ async fn write_key(
         .ok()?
         .client
         .kv_client();
-    Some(if list.containers.is_empty() {
-        kv.delete(key, None).await.map(drop)
-    } else {
-        kv.put(key, serde_json::to_vec(&list).ok()?, None)
-            .await
-            .map(drop)
-    })
+    Some(
+        if list.containers.is_empty() && list.own_logins.is_empty() {
+            kv.delete(key, None).await.map(drop)
+        } else {
+            kv.put(key, serde_json::to_vec(&list).ok()?, None)
+                .await
+                .map(drop)
+        },
+    )
 }
 
 fn parse<T: serde::de::DeserializeOwned>(json: &[u8]) -> Result<T, String> {

@@ -95,6 +95,9 @@ pub struct Status {
     /// What the agent saves for its next start; `None` until it has read what the last agent has saved. Not merged.
     #[serde(skip)]
     pub expected: Option<Vec<Arc<Expected>>>,
+    /// Saved together with `expected`. Not merged.
+    #[serde(skip)]
+    pub own_logins: Arc<catalog::expected::OwnLogins>,
     /// Whether a container was stopped, and that may be part of the engine's shutdown; not merged.
     #[serde(skip)]
     pub has_unconfirmed_stop: bool,

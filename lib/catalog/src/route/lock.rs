@@ -63,6 +63,9 @@ pub struct Lock {
     /// also outlasts that container's host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_by: Option<HeldBy>,
+    /// A stopped container has taken it, and no container of the owner has run since. Any running claimant may take it over.
+    #[serde(default, skip_serializing_if = "super::is_default")]
+    pub provisional: bool,
 }
 
 impl Lock {
@@ -156,6 +159,7 @@ mod tests {
             (r#"{"service":"app","project":"prod"}"#, [true, false, true]),
             (r#"{"service":"app"}"#, [true; 3]),
             (r#"{"service":"other"}"#, [false; 3]),
+            (r#"{"service":"app","provisional":true}"#, [true; 3]),
         ] {
             let (_, lock) = parse("a.test/", stored.as_bytes()).unwrap();
             assert_eq!(serde_json::to_string(&lock).unwrap(), stored);

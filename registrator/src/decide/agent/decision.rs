@@ -243,8 +243,7 @@ impl Agent {
                 if let Some(own) = self.expectations.by_id.get_mut(id)
                     && tracked.is_running()
                 {
-                    let (holds, logins) = (self.protected.holds(id), self.logins.of(id));
-                    own.update(|saved| (saved.holds, saved.own_logins) = (holds, logins));
+                    own.update(|saved| saved.holds = self.protected.holds(id));
                 }
             }
             None if tracked.halted == Some(Halted::Removed) => {

@@ -83,6 +83,7 @@ struct Host {
     /// The engine's events since its start.
     events: Vec<Event>,
     saved: Vec<Expected>,
+    saved_logins: expected::OwnLogins,
     overrides: BTreeMap<String, String>,
     /// The containers that do not listen, by name.
     deaf: BTreeSet<String>,
@@ -186,11 +187,7 @@ impl Host {
 
     fn start_muster(&mut self) {
         self.agent = Some(Agent::new(rules(Layout::Native), SETTINGS));
-        let logins = self
-            .saved
-            .iter()
-            .map(|saved| (saved.id.clone(), saved.own_logins.clone()));
-        self.step(Input::OwnLogins(logins.collect()));
+        self.step(Input::OwnLogins(self.saved_logins.clone()));
         self.step(Input::EngineUp);
         self.send_overrides();
         let stopped = self
@@ -215,6 +212,7 @@ impl Host {
     }
 
     fn stop_muster(&mut self) {
+        self.saved_logins = (*self.agent.as_ref().unwrap().status().own_logins).clone();
         let json = serde_json::to_vec(&self.expected()).unwrap();
         (self.saved, self.agent) = (serde_json::from_slice(&json).unwrap(), None);
     }

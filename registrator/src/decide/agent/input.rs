@@ -87,8 +87,8 @@ pub enum Input {
     Isolation(crate::rules::advice::Isolation),
     /// A separate confd serves routes on this host.
     LocalProxy,
-    /// The saved [`catalog::expected::Expected::own_logins`], by container id. Comes once, as early as possible.
-    OwnLogins(Vec<(String, std::collections::BTreeSet<String>)>),
+    /// What an earlier agent has saved about forward auth services. Comes once, as early as possible.
+    OwnLogins(catalog::expected::OwnLogins),
     /// What an earlier agent has saved, and what has become of it. Comes once, after the first listing has been inspected.
     Recalled(Box<Recalled>),
     /// A container that was created, and has not started.

@@ -1,8 +1,10 @@
 //! Which forward auth services belong to a container's own Compose project. A service that the project has had stays its own for
 //! as long as the asking container exists, so another project's container of that name never answers in its place.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use catalog::expected::OwnLogins;
 
 use super::Agent;
 use super::inspection::Change;
@@ -12,8 +14,8 @@ use crate::rules::desired::Evaluation;
 /// Both by the id of the asking container, and without empty entries.
 #[derive(Debug, Default)]
 pub(super) struct Logins {
-    /// See [`catalog::record::Origin::own_logins`].
-    own: BTreeMap<Arc<str>, BTreeSet<String>>,
+    /// Shared with the agent's status.
+    pub(super) own: Arc<OwnLogins>,
     /// The services that its project lacks, each as the project and the service.
     foreign: BTreeMap<Arc<str>, Vec<(String, String)>>,
 }
@@ -28,12 +30,19 @@ impl Logins {
                 .as_ref()
                 .and_then(|own| own.project.as_ref());
             for host in record.login_hosts().map(str::to_owned) {
-                let id = container.id.as_str().into();
+                let id = container.id.as_str();
                 if known.contains(&host) {
-                    self.own.entry(id).or_default().insert(host);
+                    if self.own.get(id).is_none_or(|own| !own.contains(&host)) {
+                        Arc::make_mut(&mut self.own)
+                            .entry(id.to_owned())
+                            .or_default()
+                            .insert(host);
+                    }
                 } else if let Some(project) = project {
-                    let (all, login) =
-                        (self.foreign.entry(id).or_default(), (project.clone(), host));
+                    let (all, login) = (
+                        self.foreign.entry(id.into()).or_default(),
+                        (project.clone(), host),
+                    );
                     if !all.contains(&login) {
                         all.push(login);
                     }
@@ -42,30 +51,31 @@ impl Logins {
         }
     }
 
-    pub(super) fn of(&self, id: &str) -> BTreeSet<String> {
-        self.own.get(id).cloned().unwrap_or_default()
-    }
-
     /// Adds the services that the engine no longer lists for the project of an inspected container.
     pub(super) fn complete(&self, container: &mut Container) {
         let services = &mut container.setup.project_services;
-        services.extend(self.of(&container.id));
+        services.extend(self.own.get(&container.id).into_iter().flatten().cloned());
         services.sort();
         services.dedup();
     }
 
     pub(super) fn removed(&mut self, id: &str) {
-        self.own.remove(id);
+        if self.own.contains_key(id) {
+            Arc::make_mut(&mut self.own).remove(id);
+        }
         self.foreign.remove(id);
     }
 }
 
 impl Agent {
     /// Takes in what an earlier agent has saved.
-    pub(super) fn recall_logins(&mut self, saved: Vec<(String, BTreeSet<String>)>) {
+    pub(super) fn recall_logins(&mut self, saved: OwnLogins) {
         for (id, logins) in saved {
             self.queue_inspection(&id, Change::Content);
-            self.logins.own.entry(id.into()).or_default().extend(logins);
+            Arc::make_mut(&mut self.logins.own)
+                .entry(id)
+                .or_default()
+                .extend(logins);
         }
     }
 

@@ -185,7 +185,11 @@ impl Agent {
         let named = claims
             .flat_map(|claim| &claim.containers)
             .map(String::as_str);
-        let ids = watched.into_iter().map(|id| &**id).chain(named);
+        let ids = watched
+            .into_iter()
+            .map(|id| &**id)
+            .chain(named)
+            .chain(self.logins.own.keys().map(String::as_str));
         let stopped = ids.filter(|id| !self.containers.contains_key(*id));
         status.stopped_holders = stopped.map(Arc::from).collect();
     }

@@ -57,13 +57,15 @@ fn a_protected_route_stays_held_after_a_crash_and_its_removal_until_it_is_dismis
 
 #[test]
 fn a_saved_hold_and_login_are_read() {
-    let json = r#"{"id":"1","name":"admin","routes":[{"host":"a.test","path":"/admin"}],
-        "holds":{"a.test/admin":{"service":"admin","strip":true}},"own_logins":["sso"],"is_site":true,"is_auto_removed":true}"#;
+    let json = r#"{"version":1,"node":"n","registry":"/services/","boot":"","own_logins":{"2":["sso"]},"containers":[
+        {"id":"1","name":"admin","routes":[{"host":"a.test","path":"/admin"}],
+         "holds":{"a.test/admin":{"service":"admin","strip":true}},"is_site":true,"is_auto_removed":true}]}"#;
+    let list: SavedList = serde_json::from_str(json).unwrap();
     let mut host = Host::new(false);
-    host.saved = vec![serde_json::from_str(json).unwrap()];
+    (host.saved, host.saved_logins) = (list.containers, list.own_logins);
     host.start_muster();
     assert_eq!(host.claimants(), "admin");
-    assert_eq!(host.expected()[0].own_logins, ["sso".to_owned()].into());
+    assert!(host.agent.unwrap().status().own_logins["2"].contains("sso"));
 }
 
 #[test]
@@ -127,6 +129,7 @@ fn a_removed_login_stays_the_projects_own_until_the_asking_container_is_replaced
         ("off on off on", true),
         ("exit=1 start", true),
         ("reboot start", true),
+        ("stop=0 off on start", true),
         ("remove", false),
     ] {
         let mut host = Host::new(false);

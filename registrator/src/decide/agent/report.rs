@@ -149,6 +149,7 @@ impl Agent {
         };
         status.routes_refused = status.claimants.iter().filter(is_refused).count();
         self.report_holds(&mut status);
+        status.own_logins = Arc::clone(&self.logins.own);
         status
     }
 

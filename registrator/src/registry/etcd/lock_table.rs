@@ -11,7 +11,6 @@ use store_client::mirror::{Event, Follow};
 use super::call::{attempt, call, follow};
 use crate::decide::succession::Tenure;
 use crate::registry::RegistryError;
-use crate::rules::routes::ownership::Claimant;
 
 /// Renewals that arrive together share their packets, and the store's rounds between its members.
 const RENEWALS_AT_ONCE: usize = 50;
@@ -23,9 +22,6 @@ pub(crate) struct LockTable {
     pub(super) locks: BTreeMap<String, StoredLock>,
     /// The service of each host mark, by lock and node id.
     pub(super) marks: BTreeMap<(String, String), String>,
-    /// The owner of each lock that has ended while a host still had a container of that owner. Only locks that stopped containers
-    /// of this host claim are kept for long.
-    vacated: BTreeMap<String, Owner>,
 }
 
 pub(super) struct StoredLock {
@@ -52,7 +48,6 @@ impl LockTable {
             revision: 0,
             locks: BTreeMap::new(),
             marks: BTreeMap::new(),
-            vacated: BTreeMap::new(),
         };
         table.apply(&listed);
         Ok((table, changes))
@@ -85,19 +80,9 @@ impl LockTable {
             }
             has_changed = true;
             let Some(state) = &change.after else {
-                let owner = self.locks.remove(name).map(|stored| stored.lock.owner());
-                let is_marked = |owner: &Owner| {
-                    let mut marks = self.marks.range((name.to_owned(), String::new())..);
-                    marks.next().is_some_and(|((lock, _), service)| {
-                        lock == name && *service == owner.service
-                    })
-                };
-                if let Some(owner) = owner.filter(is_marked) {
-                    self.vacated.insert(name.to_owned(), owner);
-                }
+                self.locks.remove(name);
                 continue;
             };
-            self.vacated.remove(name);
             if let Ok(lock) = serde_json::from_slice(&state.value) {
                 let stored = StoredLock {
                     lock,
@@ -108,25 +93,6 @@ impl LockTable {
             }
         }
         has_changed
-    }
-
-    /// The claimants that may take a free lock. A stopped container leaves it to an owner that is only stopped too, on another host.
-    /// The agent decides that for the containers of its own host.
-    pub(super) fn entitled(&mut self, claimants: &[Claimant], tenure: &Tenure) -> Vec<Claimant> {
-        self.vacated
-            .retain(|name, _| tenure.stopped.iter().any(|(lock, _)| lock == name));
-        let yields = |claimant: &Claimant| {
-            let former = self.vacated.get(&claimant.lock);
-            claimant.is_withheld
-                && former.is_some_and(|owner| !owner.admits(&claimant.owner))
-                && tenure
-                    .stopped
-                    .contains(&(claimant.lock.clone(), claimant.owner.clone()))
-        };
-        let free = claimants
-            .iter()
-            .filter(|claimant| !self.locks.contains_key(&claimant.lock));
-        free.filter(|claimant| !yields(claimant)).cloned().collect()
     }
 
     /// The lease of a lock; `None` if the claimant does not own it, or if it is permanent.

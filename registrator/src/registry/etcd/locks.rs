@@ -157,8 +157,8 @@ impl LockKeeper {
             }
             // The table is behind until the watch has brought this agent's own writes.
             if table.revision >= written {
-                let entitled = table.entitled(&claimants, &tenure);
-                for claimant in acquisitions(&entitled, &self.0.observed()) {
+                let is_locked = |name: &str| table.locks.contains_key(name);
+                for claimant in acquisitions(&claimants, is_locked, &self.0.observed()) {
                     if !missed.contains(&claimant.lock) {
                         let lock = self.lock_for(claimant, &tenure);
                         match self
@@ -175,15 +175,36 @@ impl LockKeeper {
                 let passed = self.pass_on(client, &mut table, &claimants, &tenure);
                 written = passed.await?.unwrap_or(written);
             }
-            if table.revision >= written {
-                let named = self.name_projects(client, &mut table, &claimants, &mut refused);
-                written = named.await?.unwrap_or(written);
-            }
-            if table.revision >= written {
-                let named = self.name_holders(client, &mut table, &tenure, &mut refused);
-                written = named.await?.unwrap_or(written);
-            }
+            let claims = (claimants.as_slice(), &tenure);
+            written = self
+                .amend(client, &mut table, claims, &mut refused, written)
+                .await?;
         }
+    }
+
+    /// Keeps the content of the existing locks true. Each step waits until the table has the revision `written` of the last write,
+    /// and the result is the new value of that.
+    async fn amend(
+        &self,
+        client: &Client,
+        table: &mut LockTable,
+        (claimants, tenure): (&[Claimant], &Tenure),
+        refused: &mut BTreeSet<(String, i64)>,
+        mut written: i64,
+    ) -> Result<i64, RegistryError> {
+        if table.revision >= written {
+            let settled = self.settle(client, table, (claimants, tenure), refused);
+            written = settled.await?.unwrap_or(written);
+        }
+        if table.revision >= written {
+            let named = self.name_projects(client, table, claimants, refused);
+            written = named.await?.unwrap_or(written);
+        }
+        if table.revision >= written {
+            let named = self.name_holders(client, table, tenure, refused);
+            written = named.await?.unwrap_or(written);
+        }
+        Ok(written)
     }
 
     /// Gives each successor its one attempt, and returns the revision of the last write.
@@ -213,11 +234,40 @@ impl LockKeeper {
         Ok(written)
     }
 
+    /// Gives each provisional lock to its first registered claimant, and returns the revision of the last write.
+    async fn settle(
+        &self,
+        client: &Client,
+        table: &LockTable,
+        (claimants, tenure): (&[Claimant], &Tenure),
+        refused: &mut BTreeSet<(String, i64)>,
+    ) -> Result<Option<i64>, RegistryError> {
+        let mut written = None;
+        for claimant in claimants.iter().filter(|claimant| !claimant.is_withheld) {
+            let name = &claimant.lock;
+            if let Some(stored) = table
+                .locks
+                .get(name)
+                .filter(|stored| stored.lock.provisional)
+                && refused.insert((name.clone(), stored.revision))
+            {
+                let lock = self.lock_for(claimant, tenure);
+                let revision = self.acquire(client, table, (name, lock), stored.revision);
+                written = revision.await?.or(written);
+            }
+        }
+        Ok(written)
+    }
+
     fn lock_for(&self, claimant: &Claimant, tenure: &Tenure) -> Lock {
         let mut lock = Lock {
             service: claimant.owner.service.clone(),
             project: claimant.owner.project.clone(),
             strip: claimant.strip,
+            provisional: claimant.is_withheld
+                && tenure
+                    .stopped
+                    .contains(&(claimant.lock.clone(), claimant.owner.clone())),
             ..Lock::default()
         };
         lock.held_by = tenure.held_by(&self.0.node_id, &claimant.lock, &lock);

@@ -85,14 +85,19 @@ impl Observed {
     }
 }
 
-/// Of the claimants of free locks, the first for each route that has no other known owner. `decide/succession.rs` has the only case in which a lock is
+/// The first claimant of each route that has no lock and no other known owner. `decide/succession.rs` has the only case in which a lock is
 /// taken over.
-pub(crate) fn acquisitions<'a>(claimants: &'a [Claimant], observed: &Owners) -> Vec<&'a Claimant> {
+pub(crate) fn acquisitions<'a>(
+    claimants: &'a [Claimant],
+    is_locked: impl Fn(&str) -> bool,
+    observed: &Owners,
+) -> Vec<&'a Claimant> {
     let mut taken = BTreeSet::new();
     let acquires = |one: &&'a Claimant| {
-        observed
-            .get(&one.lock)
-            .is_none_or(|owner| owner.admits(&one.owner))
+        !is_locked(&one.lock)
+            && observed
+                .get(&one.lock)
+                .is_none_or(|owner| owner.admits(&one.owner))
             && taken.insert(&one.lock)
     };
     claimants.iter().filter(acquires).collect()
@@ -144,9 +149,12 @@ mod tests {
         });
         let of = |service: &str| Owners::from([("x.test/".into(), service.into())]);
         let none = Owners::new();
-        assert_eq!(acquisitions(&claimants, &none), [&claimants[0]]);
-        assert_eq!(acquisitions(&claimants, &of("a")), [&claimants[1]]);
-        assert!(acquisitions(&claimants, &of("absent")).is_empty());
+        assert_eq!(acquisitions(&claimants, |_| false, &none), [&claimants[0]]);
+        assert_eq!(
+            acquisitions(&claimants, |_| false, &of("a")),
+            [&claimants[1]]
+        );
+        assert!(acquisitions(&claimants, |lock| of("absent").contains_key(lock), &none).is_empty());
     }
 
     /// `b>a` is a record of b that names a as the owner.
