@@ -32,6 +32,7 @@ mod report;
 mod running;
 mod settings;
 mod stand_ins;
+mod store_flags;
 mod store_socket;
 
 use std::process::ExitCode;

@@ -11,10 +11,10 @@ use registrator::settings::config::Config as RegistratorConfig;
 use store_client::access::ConnectionArgs;
 use store_client::endpoint::ENDPOINTS_DEFAULT;
 use store_server::config::Config as StoreConfig;
-use store_server::config::args::Args as StoreArgs;
 
 use crate::membership::{FleetArgs, Membership};
 use crate::relay::{Program, RelaySettings};
+use crate::store_flags::StoreFlags;
 
 /// The original confd's default folder.
 const CONFDIR_DEFAULT: &str = "/etc/confd";
@@ -46,14 +46,8 @@ pub struct Args {
     #[arg(long, value_name = "HOSTS")]
     pub(crate) host_whitelist: Option<String>,
 
-    /// History that the store keeps: a duration such as 1h or, in revision mode, a number of revisions; 0 keeps all [default:
-    /// about 8 MiB; a data folder from version 0.5 or earlier keeps up to 512 MiB]
-    #[arg(long, value_name = "RETENTION")]
-    pub(crate) auto_compaction_retention: Option<String>,
-
-    /// What that retention counts: periodic (time) or revision [default: periodic]
-    #[arg(long, value_name = "MODE")]
-    pub(crate) auto_compaction_mode: Option<String>,
+    #[command(flatten)]
+    pub(crate) store: StoreFlags,
 
     /// The connection to an external store
     #[command(flatten)]
@@ -96,6 +90,10 @@ pub struct Args {
     /// How long registrations outlive this process, such as 15s [default: 30s]
     #[arg(long, value_name = "TIME")]
     pub(crate) ttl: Option<String>,
+
+    /// What to do with the registrations on SIGTERM: keep (until the TTL expires) or revoke (delete them) [default: keep]
+    #[arg(long, value_name = "POLICY")]
+    pub(crate) on_stop: Option<String>,
 
     /// Folder with conf.d/ (resources) and templates/
     #[arg(long, value_name = "FOLDER", default_value = CONFDIR_DEFAULT)]
@@ -207,11 +205,11 @@ impl Args {
             return Err(Failure::usage("--join needs the embedded store")
                 .hint("remove --endpoints and --without store"));
         }
-        if self.auto_compaction_retention.is_some() || self.auto_compaction_mode.is_some() {
-            return Err(
-                Failure::usage("the --auto-compaction flags are for the embedded store")
-                    .hint("give them to the members of the external store instead"),
-            );
+        if !self.store.is_empty() {
+            return Err(Failure::usage(
+                "--metrics, the limits and the --auto-compaction flags are for the embedded store",
+            )
+            .hint("give them to the members of the external store instead"));
         }
         let connection = given.clone().with_variables().without_stray_password();
         if connection.endpoints.is_empty() {
@@ -413,7 +411,7 @@ pub(crate) fn connect(
 }
 
 fn store(args: &Args, data_dir: &Path) -> Result<StoreConfig, Failure> {
-    let mut flags = StoreArgs::defaults();
+    let mut flags = args.store.to_args();
     flags.data_dir = Some(data_dir.join("store"));
     // Without the flag, this URL stands for the socket.
     let listen = (args.listen_client_urls.as_deref()).unwrap_or(ENDPOINTS_DEFAULT);
@@ -423,12 +421,6 @@ fn store(args: &Args, data_dir: &Path) -> Result<StoreConfig, Failure> {
         .replace("//0.0.0.0:", "//127.0.0.1:")
         .replace("//[::]:", "//[::1]:");
     flags.advertise_client_urls = Some(urls).filter(|urls| urls != listen);
-    flags
-        .auto_compaction_retention
-        .clone_from(&args.auto_compaction_retention);
-    if let Some(mode) = &args.auto_compaction_mode {
-        flags.auto_compaction_mode.clone_from(mode);
-    }
     // In a fleet, peers connect through the fleet's port.
     flags.listen_peer_urls = Some(String::new());
     let mut config = StoreConfig::validate(flags)
@@ -468,6 +460,7 @@ pub(crate) fn registrator_flags(args: &Args, connection: &ConnectionArgs) -> reg
         connection: connection.clone(),
         node: args.node.clone(),
         ttl: args.ttl.clone(),
+        on_stop: args.on_stop.clone(),
         layout: args.layout.iter().cloned().collect(),
         layout_template: args.layout_template.clone(),
         ip: args.ip.clone(),
@@ -645,7 +638,7 @@ mod tests {
     fn the_registrator_gets_the_flags_that_its_manual_names() {
         let flags = "--opt-in --explicit --filter true --services s.yaml --network front --prefer 10.0.0.0/8 \
                      --interface eth1 --family ipv6 --use-ip-from-label ip --gate mark --gate-timeout 5s --allow-scripts \
-                     --docker-ssh-config ssh";
+                     --docker-ssh-config ssh --on-stop revoke";
         let template = "--layout-template=/own/{{ id }} = {{ port }}";
         let matches = |command: clap::Command| {
             command.get_matches_from(["muster", template].into_iter().chain(flags.split(' ')))
@@ -658,6 +651,7 @@ mod tests {
         let alone = RegistratorConfig::resolve(&alone).unwrap();
         assert_eq!(up.rule_settings.len(), 12, "{:?}", up.rule_settings);
         assert_eq!(up.rules, alone.rules);
+        assert_eq!(up.on_stop, registrator::StopPolicy::Revoke);
         assert_eq!(up.interface.as_deref(), Some("eth1"));
         assert_eq!(up.docker_ssh_config, Some("ssh".into()));
         assert_eq!(up.services, Some("s.yaml".into()));
