@@ -34,9 +34,9 @@ fn limit(
 }
 
 /// A registrator in the same process may have the engine `none`, or a list of `NODE=URL`.
-fn is_one_url(text: &str) -> bool {
-    let parts = text.split_once("://");
-    parts.is_some_and(|(scheme, rest)| !scheme.contains('=') && !rest.contains("://"))
+fn first_url(engines: &str) -> Option<String> {
+    let (start, rest) = engines.split(',').next()?.trim().split_once("://")?;
+    Some(format!("{}://{rest}", start.rsplit('=').next()?))
 }
 
 impl Args {
@@ -77,8 +77,8 @@ impl Args {
                 ),
                 defaults.reload_cmd_timeout,
             )?,
-            docker_host: (self.docker_host.clone())
-                .filter(|text| is_one_url(text))
+            docker_host: (self.docker_host.as_deref())
+                .and_then(first_url)
                 .unwrap_or_else(engine_client::default_host),
         })
     }
@@ -92,6 +92,21 @@ impl Args {
                 value: other.to_owned(),
                 problem: "is not known",
             }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_driver_docker_gets_the_first_of_a_registrators_engines() {
+        for (engines, expected) in [
+            ("unix:///run/a.sock", Some("unix:///run/a.sock")),
+            ("vm=unix:///run/a.sock", Some("unix:///run/a.sock")),
+            ("tcp://a:2375,b=tcp://b:2375", Some("tcp://a:2375")),
+            ("none", None),
+        ] {
+            assert_eq!(super::first_url(engines).as_deref(), expected);
         }
     }
 }
