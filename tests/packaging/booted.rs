@@ -27,6 +27,8 @@ fn only_the_proxy_outlives_confd(machine: &Machine) {
     let is_running = format!("kill -0 {}", master.trim());
     machine.run(&["systemctl", "restart", "muster-confd"]);
     crash();
+    // systemd allows five starts in ten seconds, and a quick machine gets to the sixth.
+    machine.run(&["systemctl", "reset-failed", "muster-confd"]);
     machine.run(&["systemctl", "stop", "muster-confd"]);
     shell(&is_running);
     machine.run(&["muster", "confd", "--proxy-stop"]);
