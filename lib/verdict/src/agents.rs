@@ -175,20 +175,31 @@ fn files_with_exposed_secrets(confd: &Confd) -> impl Iterator<Item = Finding> {
     })
 }
 
+/// Whether the file was written, and its program has not loaded it.
+pub(crate) fn is_refused(resource: &Resource) -> bool {
+    (resource.failure.as_ref()).is_some_and(|failure| failure.step == "reload")
+}
+
 fn files_with_gone_instances(confd: &Confd) -> impl Iterator<Item = Finding> {
     let listings = confd.listings.iter();
     let stuck = listings.filter(|(_, listing)| !listing.gone.is_empty());
     stuck.map(|(name, listing)| {
         let gone: Vec<String> = listing.gone.iter().map(ToString::to_string).collect();
         let file = format!("{}/{name}", confd.node);
+        let mut resources = confd.resources.iter();
+        let hint = if resources.any(|resource| resource.name == *name && is_refused(resource)) {
+            "correct the error that `muster agents` shows; the program rejects the reload, perhaps because of \
+             another of its files"
+        } else {
+            "correct the error that `muster agents` shows; an nginx upstream without instances needs \
+             `server 127.0.0.1:1 down;`"
+        };
         Finding {
             text: format!(
                 "the file of {file} is stuck with an instance that has gone; another container may answer at {}",
                 gone.join(", ")
             ),
-            hint: "correct the error that `muster agents` shows; an nginx upstream without instances needs \
-                   `server 127.0.0.1:1 down;`"
-                .to_owned(),
+            hint: hint.to_owned(),
             ..Finding::of(Kind::File, &file)
         }
     })
@@ -199,6 +210,21 @@ mod tests {
     use serde_json::json;
 
     use crate::{Keys, Kind, Severity, judge};
+
+    #[test]
+    fn the_hint_for_a_stuck_file_fits_the_step_that_fails() {
+        for (step, expected) in [("check", "upstream"), ("reload", "another of its files")] {
+            let resource = json!({"name": "lb", "dest": "", "state": "retrying", "revision": 1,
+                "failure": {"step": step, "message": "exit 1"}});
+            let status = json!({"agent": "confd", "version": 1, "node": "h1", "program": "", "since": "", "confdir": "",
+                "revision": 1, "resources": [resource], "listings": {"lb": {"gone": ["10.0.0.1:80"]}}});
+            let (mut keys, status) = (Keys::default(), status.to_string());
+            keys.add("/muster/status/confd/h1/etc", status.as_bytes(), 1);
+            let findings = judge(&keys).findings;
+            let stuck = findings.iter().find(|found| found.text.contains("stuck"));
+            assert!(stuck.unwrap().hint.contains(expected), "{findings:?}");
+        }
+    }
 
     #[test]
     fn a_failing_file_is_a_warning_only_if_a_proxy_is_frozen_on_it() {

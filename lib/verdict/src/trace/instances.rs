@@ -213,6 +213,12 @@ impl Trace {
                     );
                 }
                 let is_stale = resource.is_some_and(|resource| self.stale_file(confd, resource));
+                // The contents are those that the program runs on. The file may be newer.
+                let file = if resource.is_some_and(crate::agents::is_refused) {
+                    format!("the version of {file} that its program has loaded")
+                } else {
+                    file
+                };
                 match &listing.contents {
                     Some(contents) => self.contents(&file, contents, &read, is_stale),
                     None if is_stale => {}

@@ -66,7 +66,9 @@ fn each_file_says_what_it_does_with_the_record() {
         |contents: Value| json!({"app": {"prefixes": ["/services/web/"], "contents": contents}});
     let lists = |address: &str| reads(json!({"addresses": {KEY: address}}));
     let (fine, failure) = (Value::Null, json!({"step": "check", "message": "exit 1"}));
+    let refusal = json!({"step": "reload", "message": "exit 1"});
     for (listings, failure, expected) in [
+        (reads(json!({})), &refusal, "has loaded does not list web-1"),
         (
             lists("10.0.0.1:80"),
             &fine,
