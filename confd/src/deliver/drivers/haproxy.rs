@@ -117,6 +117,14 @@ fn busy() -> Fault {
     .absent(false)
 }
 
+fn without_workers() -> Fault {
+    fault_with_hint(
+        "haproxy has no worker: it is starting, or fails to start",
+        "see haproxy's log, for example for a port that is in use",
+    )
+    .absent(false)
+}
+
 /// Reloads through the master and waits for its verdict or for new workers. The caller applies `timeout`.
 pub(super) async fn reload_master(
     socket: &Path,
@@ -133,6 +141,7 @@ pub(super) async fn reload_master(
         Ok::<_, Fault>(parse_verdict(&response.map_err(Fault::unheard)?))
     };
     let (mut found, mut idle_polls) = (order().await?, 0);
+    let start_end = Instant::now() + CONNECT_TIMEOUT.min(busy_max(timeout));
     loop {
         match found {
             Verdict::Accepted => return Ok(()),
@@ -151,6 +160,10 @@ pub(super) async fn reload_master(
                 tokio::time::sleep(POLL_INTERVAL).await;
                 before = running_master(socket, may_be_absent, timeout).await?;
                 found = order().await?;
+            }
+            // A haproxy that is restarted in a loop is never absent for long, and never gives a verdict.
+            Verdict::Unknown if before.workers.is_empty() && Instant::now() >= start_end => {
+                return Err(without_workers());
             }
             Verdict::Unknown if idle_polls == IDLE_POLLS_MAX => {
                 (found, idle_polls) = (order().await?, 0);
@@ -264,6 +277,16 @@ mod tests {
             .unwrap_err();
         server.join().unwrap();
         assert!(fault.is_unheard(), "{fault:?}");
+    }
+
+    #[tokio::test]
+    async fn a_master_that_never_gets_a_worker_is_an_error() {
+        let home = tempfile::tempdir().unwrap();
+        let socket = home.path().join("master");
+        let server = answering(&socket, vec![("show proc", "# workers\n"), ("reload", "")]);
+        let reloaded = reload_master(&socket, true, Duration::ZERO).await;
+        server.join().unwrap();
+        assert_eq!(reloaded, Err(without_workers()));
     }
 
     #[tokio::test]
