@@ -324,7 +324,7 @@ fn rejected_content_stays_rolled_back_until_it_changes() {
         wait::until("the verdict to be kept", wait::LONG, || {
             let state = std::fs::read_to_string(fixture.confdir.path().join("state/state.json"));
             match state.unwrap_or_default() {
-                state if state.contains("\"bad\": \"") => Ok(()),
+                state if state.contains("\"proven\": [") => Ok(()),
                 state => Err(state),
             }
         });

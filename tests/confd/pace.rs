@@ -69,9 +69,7 @@ fn a_service_with_many_files_is_reloaded_once_when_all_change() {
             .add_raw(name, "/name", &template, &fixture.command());
     }
     let mut agent = fixture.agent().started();
-    let mut stalls = 0;
     for (turn, value) in ["one", "two", "three"].into_iter().enumerate() {
-        let begin = Instant::now();
         if turn > 0 {
             fixture.put("/name", value);
         }
@@ -79,15 +77,9 @@ fn a_service_with_many_files_is_reloaded_once_when_all_change() {
             fixture.confdir.becomes(name, &format!("{name} {value}\n"));
         }
         fixture.reloaded(turn + 1);
-        // A reload waits 2 s for the other files. Later files get their own reload, possibly in the next turns too.
-        stalls += usize::try_from(begin.elapsed().as_secs() / 2).expect("a small number");
     }
     agent.stop();
-    let reloads = fixture.reloads();
-    assert!(
-        reloads <= 3 * (1 + stalls),
-        "{reloads} reloads for {FILES} files, three times, with {stalls} stalls"
-    );
+    assert_eq!(fixture.reloads(), 3);
 }
 
 #[test]

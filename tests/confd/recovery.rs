@@ -168,7 +168,7 @@ fn two_kills_of_a_supervised_proxy_do_not_keep_the_addresses_of_the_previous_run
     }
     site.confd
         .process()
-        .wait_line("restored the last good one", wait::LONG);
+        .wait_line("keeps its last accepted template", wait::LONG);
     site.web.answers(site.port, "after the kills", false);
 }
 

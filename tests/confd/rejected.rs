@@ -65,6 +65,46 @@ fn a_rejected_first_file_is_removed_and_blocks_no_other_resource() {
     agent.stop();
 }
 
+/// As with a certificate and its key, nginx rejects either new file beside the other's old content.
+#[test]
+fn two_files_that_are_valid_only_together_are_accepted_one_after_the_other() {
+    let fixture = Fixture::new(muster());
+    let prefix = tempfile::tempdir().expect("a folder");
+    let out = fixture.confdir.output("*.conf");
+    let main = format!(
+        "pid nginx.pid;\nevents {{}}\nhttp {{ access_log off;\n\
+         server {{ listen 127.0.0.1:PORT; return 200 $name; }} include {}; }}\n",
+        out.display()
+    );
+    let reload = format!(
+        "reload: {{driver: nginx, pid_file: {}/nginx.pid, command: \"{}\"}}",
+        prefix.path().display(),
+        Nginx::call(prefix.path())
+    );
+    for (name, text) in [
+        ("defines", "map '' $VALUE { default VALUE; }\n"),
+        ("uses", "map '' $name { default $VALUE; }\n"),
+    ] {
+        let (key, file) = (format!("/{name}"), format!("{name}.conf"));
+        let template = text.replace("VALUE", &format!("{{{{ getv(key='{key}') }}}}"));
+        let confdir = &fixture.confdir;
+        confdir.write(&format!("out/{file}"), &text.replace("VALUE", "old"));
+        confdir.add(&file, &key, &template, &reload);
+        fixture.put(&key, "old");
+    }
+    let nginx = Nginx::start(prefix.path(), &main, port::free());
+    let mut agent = fixture.agent().started();
+    fixture.put("/defines", "new");
+    let rollback = "restored the last good one";
+    agent.process().wait_line(rollback, wait::LONG / 4);
+    fixture.put("/uses", "new");
+    wait::until("both files to be served", wait::LONG / 4, || {
+        let body = http::get(nginx.address(), "/")?.body;
+        (body == "new").then_some(()).ok_or(body)
+    });
+    agent.stop();
+}
+
 /// Copies the resource and template of a Compose example, with `out/` as its shared folder. Returns the resource.
 fn example(confdir: &Confdir, proxy: &str, template: &str) -> String {
     let read =

@@ -378,7 +378,7 @@ impl Runner {
             done: result.done,
         };
         self.machine.observe(self.now(), done, effects);
-        self.follow_pass(&result.name);
+        self.follow_passes();
         self.follow_additions(&result.name);
         let (snapshot, manifest) = (self.machine.snapshot(), self.machine.manifest());
         let is_idle = self.jobs.running_steps() == 0;

@@ -1,24 +1,24 @@
 //! Pure: The agent's state machine. It decides when to render, check, replace and reload each resource.
 //! It uses no files, processes, templates or clock: `daemon/run.rs` performs its effects.
 //!
-//! `reconciler.rs` runs the passes of one resource, and `groups.rs` combines the reloads of resources that share a
-//! service. `holds.rs` keeps new instances out of a program's files while one of them fails. `index.rs` says which pass is next.
+//! `programs.rs` says which files belong to one program, and `reconciler.rs` runs the passes of each program. `unit.rs` takes one
+//! resource through its steps, and `queue.rs` limits how many of those run at a time.
 
 mod changes;
 mod durations;
 mod effect;
 mod exec;
 mod fault;
-mod groups;
-mod holds;
-mod index;
 mod inputs;
 mod last_good;
 mod loading;
+mod programs;
 mod proposal;
+mod queue;
 mod reconciler;
 mod report;
 mod start_checks;
+mod unit;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,15 +30,16 @@ pub use self::durations::Durations;
 pub use self::effect::Effect;
 use self::exec::Exec;
 pub use self::fault::{Absence, Fault, FaultKind};
-use self::groups::Groups;
-use self::holds::Broken;
-use self::index::Reconcilers;
 pub use self::inputs::SavedInputs;
 pub use self::last_good::{LastGood, LastGoodFiles};
+use self::loading::Broken;
+use self::programs::{Link, Programs};
 pub(crate) use self::proposal::Values;
-pub use self::reconciler::{Accepted, FileInputs};
-use self::reconciler::{Context, Holder, Orders, Outcome, Peers, Reconciler};
+use self::queue::Queue;
+use self::reconciler::Reconciler;
 pub use self::report::{Phase, Relaying, Report, Routing, Step};
+pub use self::unit::{Accepted, FileInputs};
+use self::unit::{Outcome, Unit};
 use crate::decide::plan::{Generation, Manifest};
 use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
@@ -95,7 +96,7 @@ pub enum Done {
     Rendered(Output),
     /// The newest version failed to render with this error; the output is from the active version.
     RenderedOlder(Output, Box<Fault>),
-    /// The render or check was cancelled; see [`Machine::is_render_outdated`] and [`Machine::should_give_way`].
+    /// The render, check or verification was cancelled; see [`Machine::is_render_outdated`] and [`Machine::should_give_way`].
     Superseded,
     Sent(Sent),
     /// True if the file on disk already has the desired content, mode and owner. Nothing is staged then.
@@ -156,17 +157,48 @@ pub enum Input {
     Tick,
 }
 
-/// Runs passes for each resource independently, and retries failed ones. Times are offsets from any fixed instant.
+/// What a reconciler needs from the machine.
+pub(crate) struct Context<'a> {
+    now: Duration,
+    options: &'a Options,
+    /// The newest keys.
+    keys: &'a Snapshot,
+    /// See [`Machine::is_partial`].
+    is_partial: bool,
+    manifest: &'a mut Manifest,
+    /// See [`Machine::passes`].
+    passes: &'a mut u64,
+    orders: Orders,
+}
+
+/// What a reconciler asks for.
+#[derive(Debug, Default)]
+struct Orders {
+    effects: Vec<Effect>,
+    /// The accepted contents to keep copies of, each with its resource.
+    copies: Vec<(String, ContentHash)>,
+    must_save: bool,
+    has_new_inputs: bool,
+    /// A unit may belong to another program now.
+    must_regroup: bool,
+    /// The inputs of `for_each` files whose names have vanished during an error.
+    retired: Vec<(String, FileInputs)>,
+    /// See [`Machine::take_relayed`].
+    relayed: Vec<String>,
+}
+
+/// Runs the passes of each program independently, and retries failed ones. Times are offsets from any fixed instant.
 ///
 /// The old file stays in place until a checked new one replaces it. A pass is level-triggered: it renders the newest
 /// snapshot, compares the result with the current state and performs the missing steps. `reconciler.rs` has its diagram.
 #[derive(Debug)]
 pub struct Machine {
     options: Options,
-    reconcilers: Reconcilers,
+    programs: Programs,
+    queue: Queue,
     /// Resources that have never loaded successfully.
     broken: BTreeMap<String, Broken>,
-    /// The inputs that no reconciler has taken over: of the previous run, and of `for_each` names that have vanished.
+    /// The inputs that no unit has taken over: of the previous run, and of `for_each` names that have vanished.
     dormant: SavedInputs,
     /// True once the resources were loaded.
     loaded: bool,
@@ -176,13 +208,15 @@ pub struct Machine {
     manifest: Manifest,
     /// The last pass number. Unique across resources, so that a removed resource's late result matches no other pass.
     passes: u64,
-    groups: Groups,
+    /// Increases when a file has new inputs to save.
+    inputs_version: u64,
+    relayed: BTreeSet<String>,
     exec: Exec,
     start_checks: start_checks::StartChecks,
-    /// When `start_pass` last ran. Passes that were due then but did not start wait for another pass to end.
+    /// When `start_due` last ran. Passes that were due then but did not start wait for an event.
     scheduled_at: Duration,
-    /// The resources that start no pass, because a check of proposed values uses their staged files.
-    paused: BTreeSet<String>,
+    /// The programs that start no pass, because a check of proposed values uses their staged files.
+    paused: BTreeSet<Link>,
 }
 
 impl Machine {
@@ -190,7 +224,8 @@ impl Machine {
     pub fn new(options: Options, manifest: Manifest) -> Self {
         Self {
             options,
-            reconcilers: Reconcilers::default(),
+            programs: Programs::default(),
+            queue: Queue::default(),
             broken: BTreeMap::new(),
             dormant: SavedInputs::default(),
             loaded: false,
@@ -198,7 +233,8 @@ impl Machine {
             is_partial: false,
             manifest,
             passes: 0,
-            groups: Groups::default(),
+            inputs_version: 0,
+            relayed: BTreeSet::new(),
             exec: Exec::default(),
             start_checks: BTreeMap::new(),
             scheduled_at: Duration::ZERO,
@@ -215,7 +251,6 @@ impl Machine {
     /// Handles an input without starting a pass. If the input changes the resources, the caller can still update them
     /// before [`Self::start_due`].
     pub fn observe(&mut self, now: Duration, input: Input, effects: &mut Vec<Effect>) {
-        let known = effects.len();
         match input {
             Input::Store(Event::Listed {
                 snapshot,
@@ -229,55 +264,23 @@ impl Machine {
             Input::Store(Event::Advanced { snapshot, changes }) => {
                 self.on_store_event(now, snapshot, &changes);
             }
-            Input::Resources(resources) => self.resources(now, resources),
+            Input::Resources(resources) => self.load(now, resources),
             Input::Done {
                 done: Done::Started,
                 ..
             } => self.service_started(now),
-            Input::Done { name, pass, done } => self.on_step_done(now, &name, pass, &done, effects),
+            Input::Done { name, pass, done } => self.on_step_done(now, &name, pass, done, effects),
             Input::Tick => {}
         }
-        self.refresh();
-        self.record_reloads(now, &effects[known..]);
+        self.programs.refresh(self.is_partial);
     }
 
-    /// Starts the passes and shared reloads that are due.
+    /// Starts the passes and steps that are due.
     pub fn start_due(&mut self, now: Duration, effects: &mut Vec<Effect>) {
-        let known = effects.len();
+        self.scheduled_at = now;
         self.blame_change(now, effects);
-        self.retry_change(now);
-        loop {
-            self.review_holds(now);
-            if !self.resume_pass(now, effects) && !self.start_pass(now, effects) {
-                break;
-            }
-        }
-        self.revive_service(effects);
-        self.start_group_reloads(now, effects);
+        while self.start_pass(now, effects) || self.start_step(now, effects) {}
         self.run_start_checks(now, effects);
-        self.record_reloads(now, &effects[known..]);
-        self.refresh();
-    }
-
-    /// Brings the indexes up to date.
-    fn refresh(&mut self) {
-        let (keys, manifest) = (self.snapshot.as_ref(), &self.manifest);
-        self.reconcilers.refresh(manifest, |reconciler| {
-            if let Some(keys) = keys {
-                reconciler.note_failure(keys, manifest);
-            }
-        });
-    }
-
-    fn record_reloads(&mut self, now: Duration, effects: &[Effect]) {
-        for effect in effects {
-            if let Effect::Reload { name, .. } = effect {
-                self.reload_started(now, name);
-                for check in self.start_checks.values_mut() {
-                    check.has_reloaded = true;
-                }
-            }
-        }
     }
 
     /// Starts a manual rollback to generation `to`, or to the previous one. The current content is not applied again
@@ -288,37 +291,28 @@ impl Machine {
         to: Option<u64>,
         effects: &mut Vec<Effect>,
     ) -> Result<Generation, String> {
-        if self.paused.contains(name) {
+        let missing = || format!("there is no resource {name:?}");
+        let link = self.programs.link(name).ok_or_else(missing)?.clone();
+        if self.paused.contains(&link) {
             return Err("a change is being checked; try again when it has finished".to_owned());
         }
-        self.roll_back(name, to, effects)
-    }
-
-    fn roll_back(
-        &mut self,
-        name: &str,
-        to: Option<u64>,
-        effects: &mut Vec<Effect>,
-    ) -> Result<Generation, String> {
-        self.passes += 1;
-        let (number, mut orders) = (self.passes, Orders::default());
-        let start = |reconciler: &mut Reconciler, context: &mut Context<'_>| {
-            reconciler.start_rollback(number, to, context)
-        };
-        let started = self.drive(
-            self.scheduled_at,
-            name,
-            (&[], Peers::Uninvolved),
-            &mut orders,
-            start,
-        );
-        self.dispatch(self.scheduled_at, orders, effects);
-        started.unwrap_or_else(|| Err(format!("there is no resource {name:?}")))
+        if self.programs.get(&link).is_some_and(Reconciler::is_busy) {
+            return Err("a pass is in progress; try again when it has finished".to_owned());
+        }
+        let unit = self.programs.unit(name).ok_or_else(missing)?;
+        let (_, good) = self.manifest.plan_rollback(&unit.resource().dest, to)?;
+        let now = self.scheduled_at;
+        self.drive(now, &link, effects, |reconciler, context| {
+            reconciler.roll_back(name, good, context);
+        });
+        while self.start_step(now, effects) {}
+        Ok(good)
     }
 
     /// Call this after requesting different key ranges; the next store event is the first to cover them.
     pub fn expect_listing(&mut self) {
         self.is_partial = true;
+        _ = self.programs.iter_mut();
     }
 
     /// When [`Input::Tick`] is due, if at all.
@@ -326,58 +320,69 @@ impl Machine {
         if self.snapshot.is_none() || self.is_aborted() {
             return None;
         }
-        if !self.reconcilers.is_fresh() {
+        if !self.programs.is_fresh() {
             return Some(self.scheduled_at);
         }
-        (self
-            .reconcilers
-            .index
-            .next_change(self.scheduled_at)
-            .into_iter())
-        .chain(self.exec.retry_at)
-        .chain(self.overdue_times())
-        .chain(self.start_checks.values().map(|check| check.due))
-        .filter(|due| *due > self.scheduled_at)
-        .chain(self.groups.due(self.scheduled_at))
-        .min()
+        let is_later = |due: &Duration| *due > self.scheduled_at;
+        let pass = self.programs.due().map(|(due, _)| *due).find(is_later);
+        let times = [
+            pass,
+            self.queue.next_place(self.scheduled_at),
+            self.overdue_at(),
+        ];
+        let checks = self.start_checks.values().map(|check| check.due);
+        times
+            .into_iter()
+            .flatten()
+            .chain(checks)
+            .filter(is_later)
+            .min()
     }
 
     /// When a running render changes its resource's status by taking too long. Pass [`Input::Tick`] then.
     pub fn next_long_render(&self) -> Option<Duration> {
-        let working = self.reconcilers.index.working();
-        let times = working.filter_map(|name| self.reconcilers.get(name)?.long_render_at());
+        let running = self.queue.running();
+        let times = running.filter_map(|name| self.programs.unit(name)?.long_render_at());
         times.filter(|at| *at > self.scheduled_at).min()
     }
 
-    /// Whether the resource's keys, template or settings may have changed since its running render started.
+    /// Whether a change of the resource or its program has come since its running render started.
     pub fn is_render_outdated(&self, name: &str) -> bool {
-        self.reconcilers
-            .get(name)
-            .is_some_and(Reconciler::is_render_outdated)
+        self.ask_running(name, Unit::is_render_outdated)
     }
 
-    /// Whether the resource's running render or check only repeats a failure, while a change waits for it.
+    /// Whether the resource's running step only repeats a failure, while a change waits for it.
     pub fn should_give_way(&self, name: &str) -> bool {
-        self.reconcilers
-            .get(name)
-            .is_some_and(Reconciler::should_give_way)
+        self.ask_running(name, Unit::should_give_way)
+    }
+
+    fn ask_running(&self, name: &str, ask: fn(&Unit, bool, &Snapshot) -> bool) -> bool {
+        let reconciler = (self.programs.link(name)).and_then(|link| self.programs.get(link));
+        let both = reconciler.zip(self.snapshot.as_ref());
+        both.is_some_and(|(reconciler, keys)| {
+            (reconciler.units.get(name))
+                .is_some_and(|unit| ask(unit, reconciler.has_change(), keys))
+        })
     }
 
     /// Whether any resource is in its quiet period.
     pub fn is_debouncing(&self) -> bool {
-        self.reconcilers
-            .values()
-            .any(|reconciler| reconciler.schedule.is_debouncing())
+        (self.programs.units()).any(|(_, unit)| unit.schedule.is_debouncing())
     }
 
     /// Number of resources that have loaded. A removed one counts until its pass has ended, or while it may return.
     pub fn resource_count(&self) -> usize {
-        self.reconcilers.len() + self.dormant.files.len()
+        self.programs.len() + self.dormant.files.len()
     }
 
     /// Whether [`Self::resource_count`] includes this resource.
     pub fn has_resource(&self, name: &str) -> bool {
-        self.reconcilers.contains_key(name) || self.dormant.files.contains_key(name)
+        self.programs.link(name).is_some() || self.dormant.files.contains_key(name)
+    }
+
+    /// The resources that may use the relay, and whose passes have ended since the last call.
+    pub(crate) fn take_relayed(&mut self) -> BTreeSet<String> {
+        std::mem::take(&mut self.relayed)
     }
 
     /// The current manifest, which the caller saves again at shutdown.
@@ -398,40 +403,46 @@ impl Machine {
     /// The status of each resource, by name.
     pub fn reports(&self) -> BTreeMap<String, Report> {
         let newest = self.revision();
-        let reconcilers = self.reconcilers.iter().map(|(name, reconciler)| {
-            let report =
-                self.exec
-                    .qualify(reconciler.report(self.scheduled_at, newest, &self.manifest));
+        let units = self.programs.units().map(|(name, unit)| {
+            let report = self
+                .exec
+                .qualify(unit.report(self.scheduled_at, newest, &self.manifest));
             (name.clone(), self.with_start_check(name, report))
         });
         let broken = self.broken.iter().map(|(name, Broken { fault, .. })| {
             let unclaimed = self.unclaimed().map(|(dest, _)| dest.clone()).collect();
             (name.clone(), Report::broken(fault.clone(), unclaimed))
         });
-        reconcilers.chain(broken).collect()
+        units.chain(broken).collect()
     }
 
     /// In `once` mode: whether the run succeeded, once it has finished.
     pub fn finished(&self) -> Option<bool> {
         if !self.options.once
             || !self.loaded
-            || (self.snapshot.is_none() && !self.reconcilers.is_empty())
+            || (self.snapshot.is_none() && self.programs.len() > 0)
         {
             return None;
         }
-        if !self.reconcilers.index.busy.is_empty() {
+        if self.queue.running().next().is_some() {
             return None;
         }
         if self.is_aborted() {
             return Some(false);
         }
-        let outcomes: Option<Vec<Outcome>> =
-            self.reconcilers.values().map(Reconciler::outcome).collect();
-        let is_complete = |one: &Reconciler| one.culprits.left_out().is_empty();
+        if self
+            .programs
+            .iter()
+            .any(|(_, reconciler)| reconciler.has_work())
+        {
+            return None;
+        }
+        let units = || self.programs.units().map(|(_, unit)| unit);
+        let outcomes: Option<Vec<Outcome>> = units().map(Unit::outcome).collect();
         Some(
             !outcomes?.contains(&Outcome::Failed)
                 && self.broken.is_empty()
-                && self.reconcilers.values().all(is_complete),
+                && units().all(|unit| unit.culprits.left_out().is_empty()),
         )
     }
 
@@ -440,105 +451,51 @@ impl Machine {
         now: Duration,
         name: &str,
         pass: u64,
-        done: &Done,
+        done: Done,
         effects: &mut Vec<Effect>,
     ) {
-        self.record_verification(now, name, pass, done, effects);
-        let mut ended = vec![(name.to_owned(), pass)];
-        if matches!(done, Done::Reloaded(Err(fault)) if fault.absence().is_some())
-            && !self.options.once
-        {
-            let reconciler = self.reconcilers.get(name);
-            let driver = reconciler.and_then(|reconciler| reconciler.resource().reload.clone());
-            effects.extend(driver.map(|driver| Effect::AwaitService { driver }));
+        self.queue.finish(name, pass, &done);
+        self.record_verification(now, name, pass, &done, effects);
+        if let Some(link) = self.programs.link(name).cloned() {
+            self.drive(now, &link, effects, |reconciler, context| {
+                reconciler.on_step_done(name, pass, done, context);
+            });
         }
-        if let Done::Reloaded(_) = done {
-            ended.extend(self.groups.finish(name));
-            let started = self
-                .reconcilers
-                .get(name)
-                .map(|reconciler| reconciler.status.reload_started);
-            for (name, _) in &ended {
-                if let (Some(started), Some(reconciler)) = (started, self.reconcilers.get_mut(name))
-                {
-                    reconciler
-                        .status
-                        .counts
-                        .reloads
-                        .observe(now.saturating_sub(started));
-                }
-            }
-        }
-        let peers = self.peers(now, name, done, ended.len());
-        // Only a file that is about to be replaced, or to send its servers, waits for those that are merely slower.
-        let may_replace = match done {
-            Done::Rendered(_) => (self.reconcilers.get(name))
-                .is_some_and(|reconciler| reconciler.resource().has_runtime_api()),
-            _ => matches!(done, Done::Staged(Ok(false)) | Done::Checked(Ok(()))),
-        };
-        let mut orders = Orders::default();
-        for (name, pass) in ended {
-            let holders = self.holders_of(&name, !may_replace);
-            let is_isolated = self.reconcilers.index.busy_isolated.contains(&name);
-            self.drive(
-                now,
-                &name,
-                (&holders, peers),
-                &mut orders,
-                |reconciler, context| {
-                    if reconciler.pass() == pass {
-                        reconciler.on_step_done(done.clone(), context);
-                    } else {
-                        reconciler.on_abandoned_done(pass, context);
-                    }
-                },
-            );
-            if is_isolated {
-                self.pause_isolation(now, &name);
-            }
-        }
-        self.dispatch(now, orders, effects);
     }
 
-    /// Lets one resource act, and collects its orders. Returns `None` if it does not exist.
+    /// Lets one reconciler act, and turns its orders into effects. Returns `None` if it does not exist.
     fn drive<T>(
         &mut self,
         now: Duration,
-        name: &str,
-        (holders, peers): (&[Holder], Peers),
-        orders: &mut Orders,
+        link: &Link,
+        effects: &mut Vec<Effect>,
         act: impl FnOnce(&mut Reconciler, &mut Context<'_>) -> T,
     ) -> Option<T> {
-        let keys = self.snapshot.clone().unwrap_or_default();
-        let family = self.reconcilers.get(name)?.family();
-        let is_family_rejected = self.reconcilers.index.rejected.contains_key(family);
-        let reconciler = self.reconcilers.get_mut(name)?;
+        let reconciler = self.programs.get_mut(link)?;
         let mut context = Context {
             now,
-            keys: &keys,
-            holders,
-            peers,
-            is_family_rejected,
+            options: &self.options,
+            keys: &self.snapshot.clone().unwrap_or_default(),
+            is_partial: self.is_partial,
             manifest: &mut self.manifest,
-            orders,
+            passes: &mut self.passes,
+            orders: Orders::default(),
         };
         let result = act(reconciler, &mut context);
-        let warnings = reconciler.take_news().into_iter();
-        orders.effects.extend(warnings.map(|text| Effect::Warn {
-            name: name.to_owned(),
-            text,
-        }));
-        orders.must_save |= reconciler.record_failures(&mut self.manifest);
-        self.refresh();
-        Some(result)
-    }
-
-    /// Turns orders into effects. A reload that is shared waits for its group.
-    fn dispatch(&mut self, now: Duration, orders: Orders, effects: &mut Vec<Effect>) {
-        self.dormant.files.extend(orders.retired);
+        let orders = context.orders;
         for effect in orders.effects {
-            effects.extend(self.enqueue_if_shared(now, effect));
+            match effect
+                .step()
+                .and_then(|(name, _)| reconciler.units.get(name))
+            {
+                Some(unit) => self.queue.push(unit.family().clone(), effect),
+                None => effects.push(effect),
+            }
         }
+        let is_idle = !reconciler.is_busy();
+        self.inputs_version += u64::from(orders.has_new_inputs);
+        self.dormant.files.extend(orders.retired);
+        self.relayed.extend(orders.relayed);
         if orders.must_save || !orders.copies.is_empty() {
             let manifest = Arc::new(self.manifest.clone());
             let copies = orders.copies.into_iter();
@@ -549,48 +506,62 @@ impl Machine {
             }));
             effects.push(Effect::Save { manifest });
         }
+        self.programs.is_outdated |= orders.must_regroup;
+        if self.programs.is_outdated && is_idle {
+            self.regroup(now);
+        }
+        self.programs.refresh(self.is_partial);
+        Some(result)
     }
 
     /// Whether `fail_fast` has stopped the run.
     fn is_aborted(&self) -> bool {
-        let failed = |reconciler: &Reconciler| reconciler.outcome() == Some(Outcome::Failed);
+        let has_failed = |(_, unit): (_, &Unit)| unit.has_failed();
         self.options.once
             && self.options.fail_fast
-            && (!self.broken.is_empty() || self.reconcilers.values().any(failed))
+            && (!self.broken.is_empty() || self.programs.units().any(has_failed))
     }
 
-    /// Starts a pass that is due, if there is a place for it. Returns whether it did.
+    /// Starts a pass that is due. Returns whether it did.
     fn start_pass(&mut self, now: Duration, effects: &mut Vec<Effect>) -> bool {
-        if self.snapshot.is_none() {
-            return false;
-        }
-        self.scheduled_at = now;
-        let Some(name) = self.next_pass(now) else {
+        self.programs.refresh(self.is_partial);
+        let mut due = self.programs.due().take_while(|(due, _)| *due <= now);
+        let next = due.find(|(_, link)| !self.paused.contains(link));
+        let next = next.filter(|_| self.snapshot.is_some() && !self.is_aborted());
+        let Some((_, link)) = next.cloned() else {
             return false;
         };
-        self.end_excuses(now, &name);
-        self.return_inputs(&name);
-        self.passes += 1;
-        let (number, mut orders) = (self.passes, Orders::default());
-        let holders = self.holders_of(&name, true);
-        self.drive(
-            now,
-            &name,
-            (&holders, Peers::Uninvolved),
-            &mut orders,
-            |reconciler, context| reconciler.start_pass(number, context),
-        );
-        self.dispatch(now, orders, effects);
+        drop(due);
+        // A name may have returned while its file was being removed.
+        let vanished = self.dormant.files.iter();
+        let vanished = vanished.filter(|(_, inputs)| inputs.vanished_with.is_some());
+        for name in vanished.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+            self.return_inputs(&name);
+        }
+        self.drive(now, &link, effects, Reconciler::start);
         true
     }
 
-    fn next_pass(&self, now: Duration) -> Option<String> {
-        let may_start = |name: &str| {
-            let lacks_keys = self.is_partial && self.reconcilers[name].may_need_new_keys();
-            !lacks_keys && !self.paused.contains(name) && !self.must_wait(name)
+    /// Starts a step for which there is a place. Returns whether it did.
+    fn start_step(&mut self, now: Duration, effects: &mut Vec<Effect>) -> bool {
+        let Some(step) = self.queue.pop(now) else {
+            return false;
         };
-        let next = self.reconcilers.index.next_due(now, may_start);
-        next.filter(|_| !self.is_aborted()).cloned()
+        if let Effect::Render { name, pass, .. } = &step {
+            let is_aborted = self.is_aborted();
+            let unit = self.programs.unit_quietly(name);
+            if is_aborted || !unit.is_some_and(|unit| unit.start_render(now)) {
+                self.on_step_done(now, name, *pass, Done::Superseded, effects);
+                return true;
+            }
+        }
+        if let Effect::Reload { .. } = step {
+            for check in self.start_checks.values_mut() {
+                check.has_reloaded = true;
+            }
+        }
+        effects.push(step);
+        true
     }
 }
 

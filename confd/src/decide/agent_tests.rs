@@ -8,7 +8,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use store_client::mirror::{Change, ChangeKind, KeyState};
 
-use super::index::PASSES_MAX;
+use super::queue::WORKING_MAX;
 use super::*;
 use crate::decide::reader::Reader;
 
@@ -272,6 +272,7 @@ impl Script {
                         })
                     }
                     "staged" => Done::Staged(match head {
+                        "full" => Err(fault("full").with_kind(FaultKind::NoSpace)),
                         "fault" => Err(fault("boom")),
                         head => Ok(head == "same"),
                     }),
@@ -391,7 +392,13 @@ impl Script {
                     writeln!(out, "{save}replace {name}").unwrap();
                 }
                 Effect::Reload { name, running, .. } => {
-                    let compares = self.agent.reconcilers[&*name].resource().has_runtime_api();
+                    let compares = self
+                        .agent
+                        .programs
+                        .unit(&name)
+                        .unwrap()
+                        .resource()
+                        .has_runtime_api();
                     let running = running.filter(|_| compares);
                     let base = running.map(|hash| format!(" from {hash:?}"));
                     writeln!(out, "reload {name}{}", base.unwrap_or_default()).unwrap();
@@ -960,7 +967,7 @@ fn a_first_start_with_many_resources_is_bounded() {
         Input::Store(event(&BTreeMap::new(), &BTreeMap::new(), 1)),
         &mut effects,
     );
-    assert_eq!(effects.len(), PASSES_MAX);
+    assert_eq!(effects.len(), WORKING_MAX);
     let mut rounds = 0;
     while let Some(effect) = effects.pop() {
         rounds += 1;

@@ -16,7 +16,7 @@ use catalog::change::{Order, Reply, Step, TTL_SECONDS, Turn};
 use store_client::mirror::{Event, Snapshot};
 
 pub use self::overlay::Overlay;
-use crate::decide::agent::{Effect, Machine, Values};
+use crate::decide::agent::{Machine, Values};
 use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
 
@@ -215,12 +215,7 @@ impl Participant {
     }
 
     /// Call this after every input, and again after each action.
-    pub fn step(
-        &mut self,
-        now: Duration,
-        machine: &mut Machine,
-        effects: &mut Vec<Effect>,
-    ) -> Option<Action> {
+    pub fn step(&mut self, now: Duration, machine: &mut Machine) -> Option<Action> {
         if self
             .silent_since
             .take_if(|since| *since + SILENCE_MAX <= now)
@@ -233,7 +228,7 @@ impl Participant {
                 .offer
                 .as_ref()
                 .filter(|offer| offer.order.change == part.reply.change);
-            if let Some(action) = part.step(now, (&self.run, offer), machine, effects) {
+            if let Some(action) = part.step(now, (&self.run, offer), machine) {
                 return Some(action);
             }
             // It remembers a change that it has left, because the order may be back after an outage.
@@ -254,7 +249,7 @@ impl Participant {
         let offer = self.offer.as_ref().filter(|offer| !offer.order.written)?;
         self.part
             .insert(Part::new(offer))
-            .step(now, (&self.run, Some(offer)), machine, effects)
+            .step(now, (&self.run, Some(offer)), machine)
     }
 }
 
@@ -284,7 +279,6 @@ impl Part {
         now: Duration,
         (run, offer): (&str, Option<&Offer>),
         machine: &mut Machine,
-        effects: &mut Vec<Effect>,
     ) -> Option<Action> {
         let turn = offer.and_then(|offer| offer.order.apply.get(run));
         let is_written = offer.is_some_and(|offer| offer.order.written);
@@ -322,7 +316,7 @@ impl Part {
                 }
             }
             Phase::Returning { .. } => {
-                self.await_return(offer.is_some() && !is_written, machine, effects);
+                self.await_return(offer.is_some() && !is_written, machine);
             }
             Phase::Checking | Phase::Checked | Phase::Returned => {}
         }
@@ -404,7 +398,7 @@ impl Part {
     }
 
     /// `is_awaited`: the command waits for the service, before it lets the next copies return.
-    fn await_return(&mut self, is_awaited: bool, machine: &mut Machine, effects: &mut Vec<Effect>) {
+    fn await_return(&mut self, is_awaited: bool, machine: &Machine) {
         let Phase::Returning { pass, tried } = &mut self.phase else {
             return;
         };
@@ -416,12 +410,7 @@ impl Part {
             return;
         }
         for (name, content) in std::mem::take(tried) {
-            if machine.content(&name) != Some(content) {
-                machine.forget(&name, content);
-            } else if !machine.has_rendered(&name)
-                && !self.resources[&name]
-                    .is_some_and(|before| machine.reinstate(&name, before, effects))
-            {
+            if machine.content(&name) == Some(content) && !machine.has_rendered(&name) {
                 self.reply.note = Some(format!(
                     "{name} keeps the proposed content, because the stored keys give it no file"
                 ));

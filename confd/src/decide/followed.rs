@@ -7,26 +7,51 @@
 use catalog::record::{Record, State};
 use catalog::route::{Access, Options, Route, Tls};
 
+/// How much an instance must have in common with a model.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Likeness {
+    Whole,
+    /// Its tags and metadata may differ.
+    Routes,
+}
+
+impl Likeness {
+    /// A file that was never written has protected no tag or attribute, so it must not keep a served service from its new container.
+    pub(crate) fn of(is_written: bool) -> Self {
+        if is_written {
+            Self::Whole
+        } else {
+            Self::Routes
+        }
+    }
+}
+
 /// Whether an instance may take the place of one of `accepted`, the instances of its service before the error.
 ///
 /// `None` is a value that is no native record. Such layouts have only the instances that are up, and nothing but their address.
-pub(crate) fn admits(accepted: &[Option<Record>], instance: Option<&Record>) -> bool {
+pub(crate) fn admits(
+    accepted: &[Option<Record>],
+    instance: Option<&Record>,
+    likeness: Likeness,
+) -> bool {
     accepted.iter().any(|model| match (model, instance) {
-        (Some(model), Some(instance)) => model.state == State::Up && is_like(model, instance),
+        (Some(model), Some(instance)) => {
+            model.state == State::Up && is_like(model, instance, likeness)
+        }
         (None, None) => true,
         _ => false,
     })
 }
 
-fn is_like(model: &Record, instance: &Record) -> bool {
+fn is_like(model: &Record, instance: &Record, likeness: Likeness) -> bool {
     let is_kept = |old: &Route| instance.routes.iter().any(|new| replaces(old, new));
     let is_known = |new: &Route| model.routes.iter().any(|old| replaces(old, new));
     let is_marked = |old: &str| instance.marked_paths().any(|new| old.starts_with(new));
     instance.name == model.name
         && model.marked_paths().all(is_marked)
         && instance.port_name == model.port_name
-        && instance.tags == model.tags
-        && instance.meta == model.meta
+        && (likeness == Likeness::Routes
+            || (instance.tags == model.tags && instance.meta == model.meta))
         && model.routes.iter().all(is_kept)
         && instance.routes.iter().all(is_known)
 }
@@ -77,6 +102,10 @@ pub(super) mod tests {
             record[name] = value.clone();
         }
         Record::from_json(record.to_string().as_bytes()).unwrap()
+    }
+
+    fn admits(models: &[Option<Record>], instance: Option<&Record>) -> bool {
+        super::admits(models, instance, Likeness::Whole)
     }
 
     fn is_admitted(model: &Value, instance: &Value) -> bool {
@@ -169,6 +198,17 @@ pub(super) mod tests {
                 "{case}"
             );
         }
+    }
+
+    #[test]
+    fn beside_a_file_that_was_never_written_only_the_routes_must_stay() {
+        let instance = |host: &str, version: &str| {
+            record(&json!({"routes": [{"host": host, "path": "/"}], "meta": {"version": version}}))
+        };
+        let models = [Some(instance("a.test", "1"))];
+        let is_admitted = |new: Record| super::admits(&models, Some(&new), Likeness::of(false));
+        assert!(is_admitted(instance("a.test", "2")));
+        assert!(!is_admitted(instance("b.test", "1")));
     }
 
     #[test]

@@ -1,5 +1,5 @@
 //! Pure: Combines the keys of an accepted file with the current instances that `followed.rs` admits.
-//! `agent/reconciler/candidates.rs` renders the result while the file's own inputs fail, and `agent/holds.rs` while another file's do.
+//! `agent/unit/fallback.rs` renders the result while the file's own inputs fail, and `agent/unit/filter.rs` while another file's do.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -9,7 +9,7 @@ use catalog::record::{Record, State};
 use catalog::route::lock;
 use store_client::mirror::{ChangeKind, KeyRange, KeyState, Snapshot};
 
-use crate::decide::followed::admits;
+use crate::decide::followed::{Likeness, admits};
 use crate::render::reads::ReadSet;
 use crate::render::tree::{Scope, optional_path};
 
@@ -35,7 +35,7 @@ impl Merged {
 }
 
 /// Keys that wait, each with whether it is a setting. So the instances come first.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Waiting(BTreeSet<(bool, Bytes)>);
 
 impl Waiting {
@@ -180,6 +180,11 @@ pub(crate) fn has_instances(keys: &Snapshot, scope: &Scope) -> bool {
     Registries::find(&[keys], scope).has_instance(keys, scope)
 }
 
+/// Whether a render of these keys has read an instance.
+pub(crate) fn reads_instances(keys: &Snapshot, scope: &Scope, reads: &ReadSet) -> bool {
+    Registries::find(&[keys], scope).is_any_read(keys, scope, reads)
+}
+
 /// The keys that are no instances, with their values.
 pub(crate) fn settings<'a>(
     keys: &'a Snapshot,
@@ -193,13 +198,25 @@ pub(crate) fn settings<'a>(
 /// Returns `current` with the settings of `accepted` and the instances that it admits, as far as `scope` shows them.
 pub(crate) fn merge(accepted: &Snapshot, current: &Snapshot, scope: &Scope) -> Merged {
     let registries = Registries::find(&[accepted], scope);
-    combine(accepted, current, accepted, registries, scope)
+    combine(
+        accepted,
+        current,
+        accepted,
+        registries,
+        scope,
+        Likeness::Whole,
+    )
 }
 
 /// Like [`merge`], but the settings stay current.
-pub(crate) fn admit_instances(accepted: &Snapshot, current: &Snapshot, scope: &Scope) -> Merged {
+pub(crate) fn admit_instances(
+    accepted: &Snapshot,
+    current: &Snapshot,
+    scope: &Scope,
+    likeness: Likeness,
+) -> Merged {
     let registries = Registries::find(&[accepted, current], scope);
-    combine(accepted, current, current, registries, scope)
+    combine(accepted, current, current, registries, scope, likeness)
 }
 
 fn combine(
@@ -208,6 +225,7 @@ fn combine(
     settings: &Snapshot,
     registries: Registries,
     scope: &Scope,
+    likeness: Likeness,
 ) -> Merged {
     let (mut keys, mut held_back) = (current.clone(), Vec::new());
     let mut drained = BTreeSet::new();
@@ -229,7 +247,7 @@ fn combine(
                 instances.map(|(_, entry)| record(entry)).collect()
             });
             let admitted = now.filter(|instance| {
-                is_unchanged(before) || admits(models, record(instance).as_ref())
+                is_unchanged(before) || admits(models, record(instance).as_ref(), likeness)
             });
             if admitted.is_none() && now.is_some_and(is_drained) {
                 drained.insert(String::from_utf8_lossy(key).into_owned());
@@ -363,7 +381,7 @@ mod tests {
         let scope = Scope::new("", &["/".to_owned()]);
         let accepted = snapshot("/a=1 /b=1 /services/web/1=@up");
         let current = "/a=2 /my/registry/web/1=@up /services/api/1=@up /services/web/2=@up";
-        let merged = admit_instances(&accepted, &snapshot(current), &scope);
+        let merged = admit_instances(&accepted, &snapshot(current), &scope, Likeness::Whole);
         let expected = snapshot("/a=2 /services/web/2=@up");
         assert!(merged.keys.iter().eq(expected.iter()), "{merged:?}");
     }

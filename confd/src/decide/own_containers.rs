@@ -20,7 +20,7 @@ use catalog::route::lock;
 use catalog::table::{Claim, Table};
 use store_client::mirror::{KeyState, Snapshot};
 
-use crate::decide::followed::admits;
+use crate::decide::followed::{Likeness, admits};
 use crate::render::tree::split_space;
 
 /// The records that this host's registrator would write.
@@ -149,7 +149,7 @@ fn has_model(record: &Record, service: &str, keys: &Snapshot) -> bool {
         let has_route = record.routes.iter().any(|route| route.owned_by.is_none());
         return has_route && record.tags.is_empty() && record.meta.is_empty();
     }
-    admits(&models, Some(record))
+    admits(&models, Some(record), Likeness::Whole)
 }
 
 /// A route is closed while its policy cannot be read, and would close the route for the other instances too.

@@ -45,7 +45,7 @@ pub struct Record {
     /// Set until the `--exec` service has outlived the last change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unproven: Option<Unproven>,
-    /// Set while a rollback after an exit has not succeeded. Only the next process reads it.
+    /// Set by muster 0.8 while a rollback after an exit had not succeeded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undoing: Option<Undoing>,
     /// The hash of a verification that has succeeded after a start of the `--exec` service, before any reload.
@@ -57,6 +57,14 @@ impl Record {
     /// Whether content has been rolled back, and the service has not accepted the current inputs since.
     pub fn has_rejection(&self) -> bool {
         self.bad.is_some() || self.rejection.is_some()
+    }
+
+    /// Those of an automatic rollback.
+    pub fn suspects(&self) -> Option<&Suspects> {
+        match self.rejection.as_ref()? {
+            Rejection::Proven(suspects) | Rejection::Unproven(suspects) => Some(suspects),
+            Rejection::Manual => None,
+        }
     }
 
     /// The [`Self::basis`] of the file in place or of a rollback target.
@@ -113,7 +121,7 @@ pub struct Unproven {
     pub content: ContentHash,
     /// The last content that the service has outlived; `None` if it ran without the file.
     pub proven: Option<ContentHash>,
-    /// It was rolled back although the exit may have had another cause, and is owed a second attempt.
+    /// Set by muster 0.8 if it was rolled back although the exit may have had another cause.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub retry: bool,
 }
@@ -273,27 +281,27 @@ impl Manifest {
         is_new
     }
 
-    /// Records that a rollback has begun. Returns whether the manifest changed.
-    pub fn set_undoing(&mut self, dest: &Path, undoing: Undoing) -> bool {
-        let record = self.records.get_mut(dest);
-        let is_new = record.is_some_and(|record| record.undoing.replace(undoing) != Some(undoing));
-        self.version += u64::from(is_new);
-        is_new
-    }
-
-    /// Marks the content of the previous process's unfinished rollbacks as bad, so that the first pass finishes them. It
+    /// Marks the content of muster 0.8's unfinished rollbacks as bad, so that the first pass finishes them. It
     /// stays on trial, because the service may exit on the old content too.
     pub fn resume_rollbacks(&mut self) {
         for record in self.records.values_mut() {
+            let unproven = record.unproven.as_mut();
+            let is_owed = unproven.is_some_and(|unproven| std::mem::take(&mut unproven.retry))
+                || record.undoing.is_some_and(|undoing| undoing.retry);
+            let rejection = if is_owed {
+                Rejection::Unproven
+            } else {
+                Rejection::Proven
+            };
+            if is_owed {
+                record.rejection = record.suspects().cloned().map(rejection);
+                self.version += 1;
+            }
             let Some(undoing) = record.undoing.take() else {
                 continue;
             };
             (record.bad, record.bad_by) = (Some(undoing.content), Some(undoing.version));
-            let suspects = match record.rejection.take() {
-                Some(Rejection::Proven(suspects) | Rejection::Unproven(suspects)) => suspects,
-                Some(Rejection::Manual) | None => Suspects::new(),
-            };
-            record.rejection = Some(Rejection::Proven(suspects));
+            record.rejection = Some(rejection(record.suspects().cloned().unwrap_or_default()));
             record.good.retain(|good| good.hash != undoing.content);
             record
                 .good
@@ -304,7 +312,7 @@ impl Manifest {
                     .unproven
                     .and_then(|one| one.proven)
                     .or(undoing.target),
-                retry: undoing.retry,
+                retry: false,
             });
             self.version += 1;
         }
@@ -443,15 +451,6 @@ impl Manifest {
         }
     }
 
-    /// The newest rollback target that differs from `other_than`.
-    pub fn last_good(&self, dest: &Path, other_than: ContentHash) -> Option<Generation> {
-        let good = &self.records.get(dest)?.good;
-        good.iter()
-            .rev()
-            .find(|good| good.hash != other_than)
-            .copied()
-    }
-
     /// Plans a manual rollback to generation `to`, or to the newest one that is not in place. Returns the content to
     /// mark bad, and the target. Content that is already bad stays bad, because the keys still produce it.
     pub fn plan_rollback(
@@ -526,12 +525,37 @@ impl Manifest {
         });
     }
 
-    /// Records that the service has rejected this content of `version`.
-    pub fn reject(&mut self, dest: &Path, content: ContentHash, version: ContentHash) {
-        self.set_bad(dest, content, version);
+    pub fn retain_targets(&mut self, dest: &Path, is_kept: impl Fn(&Generation) -> bool) {
+        self.update(dest, |record| record.good.retain(is_kept));
+    }
+
+    /// Removes the rollback targets after this one, or all if the service ran without the file. If later ones have displaced
+    /// it, the oldest takes its place.
+    pub fn rewind(&mut self, dest: &Path, target: Option<ContentHash>) {
         self.update(dest, |record| {
-            record.good.retain(|good| good.hash != content);
-            record.undoing = None;
+            let position = |hash| record.good.iter().position(|good| good.hash == hash);
+            let kept = target.map_or(0, |hash| position(hash).unwrap_or(0) + 1);
+            record.good.truncate(kept);
+            record.reloaded = None;
+        });
+    }
+
+    /// Returns to the marks of an earlier record, and removes the rollback targets that have come since.
+    pub fn return_to(&mut self, dest: &Path, before: &Record) {
+        self.update(dest, |record| {
+            (record.bad, record.bad_by) = (before.bad, before.bad_by);
+            record.rejection.clone_from(&before.rejection);
+            let is_earlier = |good: &Generation| {
+                good.number <= before.generation || Some(good.hash) == before.applied
+            };
+            // Many changes of other keys can displace all earlier targets. A file that works is then better than none.
+            if record.good.iter().any(is_earlier) || before.good.is_empty() {
+                record.good.retain(is_earlier);
+            }
+            // Otherwise the next replacement would keep the proposed content as the original file.
+            if record.good.is_empty() && record.applied != before.applied {
+                record.reloaded = None;
+            }
         });
     }
 
@@ -611,11 +635,19 @@ impl Manifest {
         }
     }
 
-    /// Like [`Self::clear_bad`], also for other content with the same inputs. Those stay suspect.
-    pub fn offer_again(&mut self, dest: &Path) {
+    /// The service has accepted the file without the suspects.
+    pub fn prove_rejection(&mut self, dest: &Path) {
         self.update(dest, |record| {
-            record.bad = None;
-            if let Some(Rejection::Proven(suspects)) = &record.rejection {
+            if let Some(suspects) = record.suspects() {
+                record.rejection = Some(Rejection::Proven(suspects.clone()));
+            }
+        });
+    }
+
+    /// The rejected content is owed another attempt.
+    pub fn doubt_rejection(&mut self, dest: &Path) {
+        self.update(dest, |record| {
+            if let Some(suspects) = record.suspects() {
                 record.rejection = Some(Rejection::Unproven(suspects.clone()));
             }
         });
@@ -681,6 +713,29 @@ mod tests {
     }
 
     #[test]
+    fn an_unfinished_rollback_of_muster_0_8_is_resumed() {
+        let (old, new, dest) = (hash("old"), hash("new"), Path::new("/d"));
+        for (retry, rejection) in [
+            (false, Rejection::Proven(Suspects::new())),
+            (true, Rejection::Unproven(Suspects::new())),
+        ] {
+            let mut manifest = Manifest::default();
+            for (revision, content) in [(1, old), (2, new)] {
+                manifest.begin_replace(dest, content, revision);
+                manifest.confirm(dest, content, revision);
+            }
+            let mut saved = serde_json::to_value(&manifest).unwrap();
+            saved["records"]["/d"]["undoing"] =
+                serde_json::json!({"content": new, "version": new, "target": old, "retry": retry});
+            let mut manifest = Manifest::from_json(&saved.to_string());
+            manifest.resume_rollbacks();
+            assert!(manifest.is_bad(dest, new));
+            assert_eq!(manifest.newest_target(dest), Some(old));
+            assert_eq!(manifest.record(dest).unwrap().rejection, Some(rejection));
+        }
+    }
+
+    #[test]
     fn rollback_marks_the_replaced_content_as_bad() {
         let dest = Path::new("/d");
         let mut manifest = Manifest::default();
@@ -711,8 +766,7 @@ mod tests {
             assert!(manifest.is_bad(dest, hash(bad)));
             // The agent, looking again, finds the same.
             if place != "three" {
-                let again = manifest.last_good(dest, hash(bad));
-                assert_eq!(again.map(|good| good.hash), Some(hash(place)));
+                assert_eq!(manifest.newest_target(dest), Some(hash(place)));
             }
         }
     }

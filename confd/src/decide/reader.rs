@@ -1,5 +1,5 @@
-//! Pure: Which program reads a resource's file, as far as the resource shows it. `agent/holds.rs` treats the resources of one
-//! program as a group.
+//! Pure: Which program reads a resource's file, as far as the resource shows it. `agent/programs.rs` gives the resources
+//! of one program a common reconciler.
 
 use std::path::Path;
 
@@ -13,7 +13,7 @@ pub(crate) struct Reader {
     pub(crate) reload: Option<String>,
     /// The resource has no reload of its own, so a program under `--exec` reads its file.
     pub(crate) is_passive: bool,
-    proxy: Option<Proxy>,
+    pub(crate) proxy: Option<Proxy>,
 }
 
 impl Reader {

@@ -217,8 +217,8 @@ impl Resource {
             .is_none_or(crate::decide::reload::command::only_signals)
     }
 
-    /// Identifies the reload group: resources with the same driver or command share one reload. A reload that depends
-    /// on the individual file has no group.
+    /// Identifies a shared reload: resources with the same driver or command have the same one. `None` if the reload depends
+    /// on the individual file.
     pub fn group(&self) -> Option<String> {
         match (&self.reload, &self.reload_cmd) {
             _ if self.has_runtime_api() => None,

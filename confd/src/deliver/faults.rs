@@ -1,5 +1,7 @@
 //! Converts errors into one-line messages: the operation followed by its causes, without repetition.
 
+use std::io;
+
 use agent::chain;
 
 use crate::decide::agent::{Fault, FaultKind};
@@ -10,7 +12,21 @@ use crate::render::engine::TemplateError;
 
 impl From<FileError> for Fault {
     fn from(error: FileError) -> Self {
-        Self::new(chain(&error)).maybe_hint(error.hint())
+        let kind = match &error {
+            FileError::Io { source, .. } => kind_of(source),
+            _ => FaultKind::Failed,
+        };
+        Self::new(chain(&error))
+            .maybe_hint(error.hint())
+            .with_kind(kind)
+    }
+}
+
+/// For an error of a write.
+pub(super) fn kind_of(error: &io::Error) -> FaultKind {
+    match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => FaultKind::NoSpace,
+        _ => FaultKind::Failed,
     }
 }
 

@@ -40,6 +40,7 @@ pub(crate) fn add(files: &SideFiles) -> Result<(), Fault> {
 
 fn fault(folder: &Path, error: &io::Error) -> Fault {
     Fault::new(format!("write files in {}: {error}", folder.display()))
+        .with_kind(super::faults::kind_of(error))
 }
 
 fn create(folder: &Path, texts: &BTreeMap<String, String>) -> io::Result<()> {

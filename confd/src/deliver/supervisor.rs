@@ -6,7 +6,6 @@ use std::io;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
-use std::sync::Arc;
 use std::time::Duration;
 
 use agent::process::{Stat, all_pids, listed_children};
@@ -16,7 +15,7 @@ use rustix::process::{
 };
 use syntax::dotenv::{self, Dialect, Entry};
 use tokio::process::{Child, Command};
-use tokio::sync::{Mutex, mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::command::ProcessGroup;
@@ -63,8 +62,6 @@ pub(crate) struct Link {
     pub(crate) reloads: watch::Sender<()>,
     /// Updated before the reply to a change.
     pub(crate) running: watch::Receiver<Running>,
-    /// Held during a reload whose result shows in the child's workers. Has the start of the last successful one.
-    pub(crate) reload_turn: Arc<Mutex<Option<std::time::Instant>>>,
 }
 
 impl Link {
@@ -102,7 +99,6 @@ pub(crate) fn link() -> (Link, Inbox) {
     let running = watch::Sender::new(Running::default());
     let link = Link {
         running: running.subscribe(),
-        reload_turn: Arc::default(),
         changes: sender,
         failure: receiver,
         starts: starts.subscribe(),

@@ -1,4 +1,4 @@
-//! Watches for the services that a reload has found absent. `decide/agent/reconciler/absence.rs` keeps their reloads due.
+//! Watches for the services that a reload has found absent. `decide/agent/reconciler/services.rs` keeps their reloads due.
 
 use std::time::Duration;
 

@@ -169,9 +169,7 @@ impl Runner {
         let (routing, before) = (report.routing?, watch.saved.clone());
         let tried = &routing.read.additions.good;
         if let Some((step, fault, _)) = report.stale {
-            let may_be_innocent = fault.is_unheard()
-                || fault.kind == FaultKind::Shared
-                || fault.kind == FaultKind::Inconclusive;
+            let may_be_innocent = fault.is_unheard() || fault.kind == FaultKind::Inconclusive;
             (step == Step::Reload && !may_be_innocent).then_some(())?;
             let stamp = watch.found.borrow().0;
             if std::mem::replace(&mut watch.saved.refused_at, stamp) != stamp {

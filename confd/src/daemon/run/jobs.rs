@@ -3,6 +3,7 @@
 //! Templates and file operations use the blocking pool; commands and drivers are spawned as tasks. Each pass keeps the
 //! version of the resource that it started with. `steps.rs` and `servers.rs` have one method per effect, and `log.rs` logs the results.
 
+mod checks;
 mod log;
 mod servers;
 mod steps;
@@ -103,12 +104,16 @@ pub(super) struct Jobs {
     renders_inline: BTreeSet<String>,
     /// The renders on the blocking pool and the checks, by resource.
     timers: BTreeMap<String, PassTimer>,
+    /// The same for the verifications, each with its pass. Those of a start run beside the passes.
+    verifications: BTreeMap<String, (u64, PassTimer)>,
+    /// The resources whose last step has found the disk full. Their frequent retries are not logged.
+    lacks_space: BTreeSet<String>,
     /// How long an outdated render may run, where that is more than [`GRACE_MIN`]: twice as long as the resource's last
     /// render. Each cancellation thus doubles it, and a slow render still finishes under steady change.
     grace: BTreeMap<String, Duration>,
     /// The notes of each resource's last render, so that a note is logged once.
     notes: BTreeMap<String, BTreeSet<String>>,
-    /// The warnings of each driver's last reload, by reload group.
+    /// The warnings of each driver's last reload, by [`Resource::group`].
     reload_warnings: BTreeMap<String, Vec<String>>,
     includes: Arc<Includes>,
     secrets: SecretsFinder,
@@ -150,6 +155,8 @@ impl Jobs {
             running_steps: 0,
             renders_inline: BTreeSet::new(),
             timers: BTreeMap::new(),
+            verifications: BTreeMap::new(),
+            lacks_space: BTreeSet::new(),
             grace: BTreeMap::new(),
             notes: BTreeMap::new(),
             reload_warnings: BTreeMap::new(),
@@ -200,6 +207,7 @@ impl Jobs {
         self.jobs.retain(|name, _| exists(name));
         self.renders_inline.retain(|name| exists(name));
         self.versions.retain(&exists);
+        self.lacks_space.retain(|name| exists(name));
         self.grace.retain(|name, _| exists(name));
         self.notes.retain(|name, _| exists(name));
         self.storage.exposed.lock().retain(|name, _| exists(name));
@@ -217,9 +225,12 @@ impl Jobs {
         outdated.for_each(|(_, timer)| timer.mark_outdated());
     }
 
-    /// Cancels the running renders and checks of these resources after a second.
+    /// Cancels the running renders, checks and verifications of these resources after a second.
     pub(super) fn hurry(&self, should_give_way: impl Fn(&str) -> bool) {
-        let hurried = self.timers.iter().filter(|(name, _)| should_give_way(name));
+        let verifications = self.verifications.iter();
+        let timers =
+            (self.timers.iter()).chain(verifications.map(|(name, (_, timer))| (name, timer)));
+        let hurried = timers.filter(|(name, _)| should_give_way(name));
         hurried.for_each(|(_, timer)| timer.hurry());
     }
 
@@ -273,6 +284,10 @@ impl Jobs {
             None => self.results.recv().await?,
         };
         self.running_steps -= 1;
+        let verification = self.verifications.get(&finished.name);
+        if verification.is_some_and(|(pass, _)| *pass == finished.pass) {
+            self.verifications.remove(&finished.name);
+        }
         self.record_render_time(&finished);
         if let Some(job) = self.jobs.get_mut(&finished.name) {
             if job.accepted.is_none() {

@@ -127,12 +127,14 @@ async fn poll(delivery: Delivery, changes: mpsc::Sender<()>) {
 }
 
 impl Runner {
-    /// Call this after each step of a pass.
-    pub(super) fn follow_pass(&self, name: &str) {
-        if let Some((delivery, is_applied)) =
-            (self.relay.delivery.as_ref()).zip(self.machine.runs_last_render(name))
-        {
-            delivery.relay.pass_ended(name, is_applied);
+    /// Tells the relay of the passes that have ended.
+    pub(super) fn follow_passes(&mut self) {
+        for name in self.machine.take_relayed() {
+            if let Some((delivery, is_applied)) =
+                (self.relay.delivery.as_ref()).zip(self.machine.runs_last_render(&name))
+            {
+                delivery.relay.pass_ended(&name, is_applied);
+            }
         }
     }
 

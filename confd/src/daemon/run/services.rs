@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
 
 use super::staging::blocking;
-use crate::decide::agent::{Fault, FaultKind};
+use crate::decide::agent::Fault;
 use crate::decide::change::FAILING_MAX;
 use crate::decide::child::Failure;
 use crate::decide::output::is_hash;
@@ -190,20 +190,11 @@ pub(crate) async fn notify_exec(supervisor: mpsc::Sender<Change>, limit: Duratio
 
 /// Reloads the `--exec` service through the supervisor, and waits for the new workers of nginx or haproxy.
 pub(super) async fn reload_exec(exec: Link, limit: Duration) -> Outcome {
-    let later_reloads = exec.reloads.subscribe();
-    let has_waited = exec.reload_turn.try_lock().is_err();
-    let requested = Instant::now();
-    let mut turn = exec.reload_turn.lock().await;
-    // That reload has read this file too.
-    if turn.is_some_and(|started| started > requested) {
-        return DONE;
-    }
     let running = *exec.running.borrow();
     if let Err(fault) = running.await_loaded(limit).await {
         return (Err(fault), String::new());
     }
     let Some(workers) = running.workers().await else {
-        drop(turn);
         let (result, _) = notify_exec(exec.changes, limit).await;
         let is_same_run =
             result.is_ok() && running.pid.is_some() && exec.running.borrow().pid == running.pid;
@@ -217,21 +208,7 @@ pub(super) async fn reload_exec(exec: Link, limit: Duration) -> Outcome {
         let proof = tokio::time::timeout(limit, workers.await_successors()).await;
         proof.map_err(|_| Fault::new(format!("the reload timed out after {limit:?}")))?
     };
-    let started = Instant::now();
-    let result = proof.await;
-    *turn = result.is_ok().then_some(started);
-    // The proxy may have rejected another resource's file, so this content is tried again.
-    let is_shared = has_waited || later_reloads.has_changed().unwrap_or_default();
-    (
-        result.map_err(|fault| {
-            if is_shared {
-                fault.with_kind(FaultKind::Shared)
-            } else {
-                fault
-            }
-        }),
-        String::new(),
-    )
+    (proof.await, String::new())
 }
 
 /// Reloads with the resource's own driver or command. These cannot reach an `--exec` service that waits for its

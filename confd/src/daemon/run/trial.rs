@@ -128,7 +128,7 @@ impl Runner {
     /// Starts what is due. Returns when to call this again, if nothing happens before.
     pub(super) fn advance_trial(&mut self, effects: &mut Vec<Effect>) -> Option<Instant> {
         let now = self.now();
-        while let Some(action) = self.trial.participant.step(now, &mut self.machine, effects) {
+        while let Some(action) = self.trial.participant.step(now, &mut self.machine) {
             (self.trial.probe, self.trial.pause) = (None, self.trial.service.lag);
             self.trial.connected = None;
             match action {

@@ -42,7 +42,7 @@ async fn await_value(fixture: &Fixture, running: &Supervised, value: &str) -> St
 
 #[tokio::test]
 async fn the_old_file_returns_while_the_reload_command_runs() {
-    // A command that names its file has no reload group.
+    // A command that names its file is not shared.
     for file in ["out/app", "{{dest}}"] {
         let fixture = Fixture::new();
         let command = format!("grep -q bad {file} && kill -USR1 $(cat pid); {GATE}");
@@ -118,7 +118,7 @@ async fn a_change_that_ends_during_the_shutdown_stays_on_trial() {
 async fn the_old_file_returns_while_a_newer_one_is_checked() {
     let fixture = Fixture::new();
     let command = format!(
-        "if grep -q newer {{{{src}}}}; then [ -e open ] || kill -USR1 $(cat pid); {GATE}; cat {{{{src}}}} >>seen; fi"
+        "if grep -q newer {{{{src}}}}; then [ -e killed ] || {{ touch killed; kill -USR1 $(cat pid); }}; {GATE}; cat {{{{src}}}} >>seen; fi"
     );
     let running = serve(&fixture, "check_cmd", &command).await;
     fixture.memory.put(&[("/a", "late")]);
@@ -128,7 +128,11 @@ async fn the_old_file_returns_while_a_newer_one_is_checked() {
     fixture.write("open", "");
     await_value(&fixture, &running, "newer").await;
     assert_eq!(fixture.read("starts"), "good late good newer ");
-    assert_eq!(fixture.read("seen"), "newernewer");
+    assert_eq!(
+        fixture.read("seen"),
+        "newer",
+        "the first check is cancelled"
+    );
     running.stop().await;
 }
 

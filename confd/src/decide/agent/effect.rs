@@ -110,3 +110,23 @@ pub enum Effect {
     /// Start the `--exec` service at once, if it waits for its restart.
     Revive,
 }
+
+impl Effect {
+    /// The resource and the pass, if this is a step of a pass.
+    pub(super) fn step(&self) -> Option<(&str, u64)> {
+        match self {
+            Self::Render { name, pass, .. }
+            | Self::Probe { name, pass, .. }
+            | Self::SendServers { name, pass, .. }
+            | Self::Stage { name, pass, .. }
+            | Self::Compare { name, pass, .. }
+            | Self::Check { name, pass }
+            | Self::Replace { name, pass, .. }
+            | Self::Restore { name, pass, .. }
+            | Self::Withdraw { name, pass }
+            | Self::Reload { name, pass, .. }
+            | Self::Verify { name, pass } => Some((name, *pass)),
+            _ => None,
+        }
+    }
+}

@@ -29,8 +29,8 @@ pub enum FaultKind {
     Unheard,
     /// Like `Unheard`, because the service does not run. The driver can tell when it appears.
     Absent(Absence),
-    /// The reload has overlapped with that of another resource, whose file may be the cause.
-    Shared,
+    /// The disk is full.
+    NoSpace,
     /// A render exceeded a limit or was cancelled.
     OverLimit,
     /// The `--exec` service has exited.

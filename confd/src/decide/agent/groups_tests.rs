@@ -22,12 +22,22 @@ struct Shop {
     kept: BTreeMap<ContentHash, Arc<str>>,
     /// Contents that the service rejects.
     poison: BTreeSet<String>,
+    /// `a` and `b` are valid only with the same number, like a certificate and its key.
+    has_pair: bool,
+    /// Each file has a service of its own.
+    is_separate: bool,
+    is_stopped: bool,
+    has_full_disk: bool,
     reloads: usize,
 }
 
 impl Shop {
     /// All three run on `<name>0`.
     fn open() -> Self {
+        Self::with(&NAMES, &["check", "shared", "verify"])
+    }
+
+    fn with(names: &[&str], words: &[&str]) -> Self {
         let mut shop = Self {
             agent: Machine::new(options(), Manifest::default()),
             now: Duration::ZERO,
@@ -39,14 +49,16 @@ impl Shop {
             running: BTreeMap::new(),
             kept: BTreeMap::new(),
             poison: BTreeSet::new(),
+            has_pair: false,
+            is_separate: false,
+            is_stopped: false,
+            has_full_disk: false,
             reloads: 0,
         };
-        let resources = NAMES.map(|name| {
-            let resource = loaded(name, &["check", "shared", "verify"]);
-            (name.to_owned(), Ok(resource))
-        });
-        shop.step(Input::Resources(resources.into()));
-        shop.write(&[0, 0, 0]);
+        let resources = names.iter();
+        let resources = resources.map(|name| ((*name).to_owned(), Ok(loaded(name, words))));
+        shop.step(Input::Resources(resources.collect()));
+        shop.put(names.iter().map(|name| (*name, 0)));
         shop.finish();
         shop
     }
@@ -57,8 +69,12 @@ impl Shop {
 
     /// One transaction with a value for each.
     fn write(&mut self, values: &[u8; 3]) {
+        self.put(NAMES.into_iter().zip(*values));
+    }
+
+    fn put<'a>(&mut self, values: impl IntoIterator<Item = (&'a str, u8)>) {
         let before = self.keys.clone();
-        for (name, value) in NAMES.iter().zip(values) {
+        for (name, value) in values {
             self.keys
                 .insert(format!("/{name}"), format!("{name}{value}"));
         }
@@ -73,7 +89,12 @@ impl Shop {
     }
 
     fn finish(&mut self) {
-        for _ in 0..200 {
+        self.run(200);
+    }
+
+    /// Performs all steps for this many tenths of a second.
+    fn run(&mut self, tenths: usize) {
+        for _ in 0..tenths {
             while !self.effects.is_empty() {
                 self.perform(0);
             }
@@ -105,6 +126,10 @@ impl Shop {
                 };
                 (name, pass, Done::Rendered(output))
             }
+            Effect::Stage { name, pass, .. } if self.has_full_disk => {
+                let full = fault("full").with_kind(FaultKind::NoSpace);
+                (name, pass, Done::Staged(Err(full)))
+            }
             Effect::Stage { name, pass, text } => {
                 let text = String::from_utf8_lossy(&text).into();
                 let same = self.files.get(&name) == Some(&text);
@@ -131,16 +156,7 @@ impl Shop {
                 )
             }
             Effect::Reload { name, pass, .. } => {
-                self.reloads += 1;
-                let mut texts = self.files.values();
-                let refused = texts.any(|text| self.poison.contains(&**text));
-                let result = match refused {
-                    true => Err(fault("refused")),
-                    false => Ok(()),
-                };
-                if !refused {
-                    self.running = self.files.clone();
-                }
+                let result = self.reload(&name);
                 (name, pass, Done::Reloaded(result))
             }
             Effect::Verify { name, pass } | Effect::VerifyStart { name, pass, .. } => {
@@ -179,9 +195,26 @@ impl Shop {
         self.step(Input::Done { name, pass, done });
     }
 
+    fn reload(&mut self, name: &str) -> Result<(), Fault> {
+        self.reloads += 1;
+        if self.is_stopped {
+            return Err(fault("stopped"));
+        }
+        let mut read = self.files.clone();
+        read.retain(|file, _| !self.is_separate || file == name);
+        let mut texts = read.values();
+        if texts.any(|text| self.poison.contains(&**text))
+            || (self.has_pair && self.files["a"][1..] != self.files["b"][1..])
+        {
+            return Err(fault("refused"));
+        }
+        self.running.extend(read);
+        Ok(())
+    }
+
     /// Checks that good files are in place, rejected files are not, and the service runs on the current files.
     fn check(&self) {
-        for name in NAMES {
+        for name in self.files.keys() {
             let wanted = &self.keys[&format!("/{name}")];
             let there = &*self.files[name];
             match self.poison.contains(wanted) {
@@ -244,6 +277,71 @@ fn only_the_resource_with_the_rejected_file_is_rolled_back() {
     shop.write(&[1, 2, 1]);
     shop.finish();
     shop.check();
+}
+
+#[test]
+fn files_that_are_valid_only_together_may_change_one_after_the_other() {
+    let mut shop = Shop::open();
+    shop.has_pair = true;
+    shop.write(&[1, 0, 0]);
+    shop.finish();
+    assert_eq!(&*shop.running["a"], "a0");
+    shop.write(&[1, 1, 0]);
+    shop.finish();
+    shop.check();
+}
+
+#[test]
+fn a_setting_that_is_corrected_while_the_service_is_stopped_applies_at_its_start() {
+    let mut shop = Shop::open();
+    shop.poison.insert("a1".to_owned());
+    for (values, is_stopped) in [([1, 0, 0], false), ([1, 1, 0], false), ([2, 1, 0], true)] {
+        shop.is_stopped = is_stopped;
+        shop.write(&values);
+        shop.finish();
+    }
+    shop.is_stopped = false;
+    shop.finish();
+    shop.finish();
+    shop.check();
+}
+
+#[test]
+fn one_bad_file_among_150_is_found_in_halves() {
+    let names: Vec<String> = (0..150).map(|number| format!("f{number}-")).collect();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let mut shop = Shop::with(&names, &["shared"]);
+    shop.poison.insert("f77-1".to_owned());
+    shop.reloads = 0;
+    shop.put(names.iter().map(|name| (*name, 1)));
+    shop.finish();
+    shop.check();
+    assert!(shop.reloads <= 20, "{} reloads", shop.reloads);
+}
+
+#[test]
+fn a_file_is_written_within_a_second_after_its_disk_has_space_again() {
+    let mut shop = Shop::open();
+    shop.has_full_disk = true;
+    shop.write(&[1, 0, 0]);
+    shop.finish();
+    shop.finish();
+    shop.has_full_disk = false;
+    shop.run(10);
+    shop.check();
+}
+
+/// All files are for nginx, and each has its own reload.
+#[test]
+fn two_programs_that_count_as_one_each_get_their_files() {
+    let mut shop = Shop::with(&NAMES, &["nginx", "reload"]);
+    shop.is_separate = true;
+    shop.poison.insert("b1".to_owned());
+    for values in [[1, 1, 1], [2, 1, 1], [2, 2, 3]] {
+        shop.write(&values);
+        shop.finish();
+        shop.check();
+    }
 }
 
 proptest! {

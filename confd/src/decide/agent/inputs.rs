@@ -6,7 +6,7 @@ use bytes::Bytes;
 use catalog::route::lock;
 use store_client::mirror::{ChangeKind, Snapshot};
 
-use super::{Accepted, FileInputs, Machine, Reconciler};
+use super::{Accepted, FileInputs, Machine};
 use crate::decide::resource::Resource;
 use crate::render::tree::Scope;
 
@@ -99,23 +99,22 @@ impl SavedInputs {
 impl Machine {
     /// Changes when [`Self::saved_inputs`] has something new to save.
     pub fn inputs_version(&self) -> u64 {
-        self.reconcilers.index.inputs_version
+        self.inputs_version
     }
 
     /// Whether any file depends on its accepted inputs now.
     pub fn has_failure(&self) -> bool {
-        let furthest = self.reconcilers.index.behind.keys().next_back();
-        !self.broken.is_empty() || furthest.is_some_and(|(lag, _)| lag.is_failing)
+        !self.broken.is_empty() || self.programs.has_failure()
     }
 
     /// Save the manifest together with them.
     pub fn saved_inputs(&self) -> SavedInputs {
         let mut saved = self.dormant.clone();
-        for (name, reconciler) in self.reconcilers.iter() {
+        for (name, unit) in self.programs.units() {
             saved
                 .files
-                .extend(reconciler.inputs().map(|inputs| (name.clone(), inputs)));
-            let keys = reconciler.keys_before_failure();
+                .extend(unit.inputs().map(|inputs| (name.clone(), inputs)));
+            let keys = unit.models.as_ref();
             saved
                 .failing
                 .extend(keys.map(|keys| (name.clone(), keys.clone())));
@@ -137,10 +136,7 @@ impl Machine {
 
     /// The accepted versions, whose keys must stay watched.
     pub fn accepted_resources(&self) -> impl Iterator<Item = &Resource> {
-        let loaded = self
-            .reconcilers
-            .values()
-            .filter_map(Reconciler::accepted_version);
+        let loaded = (self.programs.units()).filter_map(|(_, unit)| unit.accepted_version());
         let dormant = self.dormant.accepted().map(|accepted| &accepted.version);
         loaded.chain(dormant).map(|version| &*version.resource)
     }

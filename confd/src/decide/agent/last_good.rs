@@ -39,19 +39,19 @@ impl Machine {
             ..LastGoodFiles::default()
         };
         let lacking = self
-            .reconcilers
-            .iter()
-            .filter(|(_, one)| !one.is_in_place());
+            .programs
+            .units()
+            .filter(|(_, unit)| !unit.is_in_place());
         let mut is_any_absent = false;
-        for (name, reconciler) in lacking {
-            let record = self.manifest.record(&reconciler.resource().dest);
-            let is_new_name = reconciler.resource().expanded_from.is_some()
+        for (name, unit) in lacking {
+            let record = self.manifest.record(&unit.resource().dest);
+            let is_new_name = unit.resource().expanded_from.is_some()
                 && record.is_none_or(|record| record.applied.is_none());
-            if is_new_name && !reconciler.is_busy() {
+            if is_new_name && !unit.is_busy() {
                 is_any_absent = true;
                 continue;
             }
-            let record = record.filter(|_| !reconciler.is_busy())?;
+            let record = record.filter(|_| !unit.is_busy())?;
             if record.applied.is_none() && record.bad.is_some() {
                 // The service last ran without this file.
                 continue;
@@ -82,16 +82,16 @@ impl Machine {
     /// How many resources do not parse, and have no known files. A `for_each` has them from its saved inputs.
     pub(super) fn unknown_count(&self) -> usize {
         let is_unknown = |name: &&String| {
-            let mut all = self.reconcilers.values();
-            all.all(|file| **file.family() != ***name)
+            let mut all = self.programs.units();
+            all.all(|(_, file)| **file.family() != ***name)
         };
         self.broken.keys().filter(is_unknown).count()
     }
 
     /// The files that a service has run on, and that no loaded resource has as its destination.
     pub(super) fn unclaimed(&self) -> impl Iterator<Item = (&PathBuf, &Record)> {
-        let all = self.reconcilers.values();
-        let claimed: BTreeSet<&PathBuf> = all.map(|one| &one.resource().dest).collect();
+        let all = self.programs.units();
+        let claimed: BTreeSet<&PathBuf> = all.map(|(_, unit)| &unit.resource().dest).collect();
         let records = self.manifest.records();
         records.filter(move |(dest, record)| record.reloaded.is_some() && !claimed.contains(dest))
     }

@@ -1,16 +1,25 @@
-//! Pure: Keeps one reconciler for each resource that has loaded, and the error of each that has not.
+//! Pure: Keeps one unit for each resource that has loaded, and the error of each that has not.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use store_client::mirror::Snapshot;
 
-use super::holds::Broken;
-use super::reconciler::Reconciler;
+use super::programs::Link;
+use super::unit::{Holder, Unit};
 use super::{Fault, LoadedResource, Machine};
+use crate::decide::followed::Likeness;
+
+/// A resource that has never loaded.
+#[derive(Debug)]
+pub(super) struct Broken {
+    pub(super) fault: Fault,
+    /// The keys from when its error was found.
+    pub(super) keys: Option<Snapshot>,
+}
 
 impl Machine {
-    pub(super) fn resources(
+    pub(super) fn load(
         &mut self,
         now: Duration,
         resources: BTreeMap<String, Result<LoadedResource, Fault>>,
@@ -18,100 +27,116 @@ impl Machine {
         self.loaded = true;
         // A failing resource that is renamed still holds the others back.
         let mut failing = BTreeMap::new();
-        for (name, reconciler) in self.reconcilers.iter_mut() {
+        for (name, unit) in self.programs.units_mut() {
             if !resources.contains_key(name) {
-                reconciler.mark_removed();
-                let keys = reconciler.keys_before_failure().cloned();
-                failing.extend(keys.map(|keys| (reconciler.resource().dest.clone(), keys)));
+                unit.mark_removed();
+                failing
+                    .extend((unit.models.clone()).map(|keys| (unit.resource().dest.clone(), keys)));
             }
         }
-        self.refresh();
+        self.programs.refresh(self.is_partial);
         let mut was_broken = std::mem::take(&mut self.broken);
         for (name, result) in resources {
-            match (result, self.reconcilers.get_mut(&name)) {
-                (Ok(loaded), Some(reconciler)) => reconciler.on_loaded(now, loaded),
-                (Ok(loaded), None) => {
-                    let dest = &loaded.resource.dest;
-                    self.manifest
-                        .clear_bad_of_other_version(dest, loaded.version);
-                    let before_failure = failing.remove(dest);
-                    let first = self.restored_version(&name);
-                    let mut reconciler = self.reconciler(
-                        now,
-                        &name,
-                        first.unwrap_or_else(|| loaded.clone()),
-                        before_failure,
-                    );
-                    reconciler.on_loaded(now, loaded);
-                    self.add(&name, reconciler);
-                }
-                (Err(fault), Some(reconciler)) => reconciler.load_failed(fault),
-                (Err(fault), None) => {
-                    if let Some(saved) = self.restored_version(&name) {
-                        let mut reconciler = self.reconciler(now, &name, saved, None);
-                        reconciler.load_failed(fault);
-                        self.add(&name, reconciler);
-                    } else {
-                        let keys = was_broken.remove(&name).and_then(|broken| broken.keys);
-                        let keys = keys.or_else(|| self.dormant.failing.remove(&name));
-                        self.broken.insert(name, Broken { fault, keys });
+            if self.programs.link(&name).is_none() {
+                // The version that the previous run has accepted comes first. A newer one is then an edit like any other.
+                let saved = self.dormant.files.get(&name);
+                let saved = saved.filter(|inputs| inputs.vanished_with.is_none());
+                let saved = saved.and_then(|inputs| Some(&inputs.accepted.last()?.version));
+                let models = self.dormant.failing.remove(&name);
+                match (saved.or(result.as_ref().ok()).cloned(), &result) {
+                    (Some(first), _) => {
+                        let dest = &result.as_ref().unwrap_or(&first).resource.dest;
+                        let models = failing.remove(dest).or(models);
+                        self.add_unit(now, &name, first, models);
                     }
+                    (None, Err(fault)) => {
+                        let keys = was_broken.remove(&name).and_then(|broken| broken.keys);
+                        let (fault, keys) = (fault.clone(), keys.or(models));
+                        self.broken.insert(name.clone(), Broken { fault, keys });
+                    }
+                    (None, Ok(_)) => {}
+                }
+                if let Ok(loaded) = &result {
+                    self.manifest
+                        .clear_bad_of_other_version(&loaded.resource.dest, loaded.version);
                 }
             }
+            match (self.programs.unit_mut(&name), result) {
+                (Some(unit), Ok(loaded)) => unit.on_loaded(now, loaded),
+                (Some(unit), Err(fault)) => unit.load_failed(fault),
+                (None, _) => {}
+            }
+            self.return_inputs(&name);
         }
         // The files of a `for_each` appear later, and have their own inputs.
         self.dormant.failing.clear();
-        let review = &mut self.reconcilers.index.review;
-        review.has_new_failure |= !was_broken.is_empty() || !self.broken.is_empty();
-        for reconciler in self.reconcilers.values_mut() {
-            let base = self.broken.get(&**reconciler.family());
-            reconciler.set_base_fault(base.map(|broken| broken.fault.clone()));
-            reconciler.review_load(now);
-            reconciler.check_keys(self.snapshot.as_ref());
+        for (_, unit) in self.programs.units_mut() {
+            let base = self.broken.get(&**unit.family());
+            unit.set_base_fault(base.map(|broken| broken.fault.clone()));
+            unit.review_load(now, self.snapshot.as_ref());
+            unit.check_keys(self.snapshot.as_ref());
         }
+        self.regroup(now);
+        for reconciler in self.programs.iter_mut() {
+            reconciler.release_held(now);
+        }
+        self.inputs_version += u64::from(self.snapshot.is_some());
     }
 
-    /// The version that the previous run has accepted. A newer one is then an edit like any other.
-    fn restored_version(&self, name: &str) -> Option<LoadedResource> {
-        let inputs = self
-            .dormant
-            .files
-            .get(name)
-            .filter(|inputs| inputs.vanished_with.is_none())?;
-        Some(inputs.accepted.last()?.version.clone())
-    }
-
-    fn reconciler(
+    fn add_unit(
         &mut self,
         now: Duration,
         name: &str,
         loaded: LoadedResource,
-        before_failure: Option<Snapshot>,
-    ) -> Reconciler {
-        let failures = self.manifest.failures(&loaded.resource.dest);
-        let mut reconciler = Reconciler::new(now, name.to_owned(), loaded, &self.options, failures);
-        reconciler.exec.begin(self.exec.state_for(name));
-        reconciler.inherit_record(&self.manifest);
-        reconciler.inherit_failure(before_failure.or_else(|| self.dormant.failing.remove(name)));
-        reconciler
+        models: Option<Snapshot>,
+    ) {
+        let mut unit = Unit::new(now, name.to_owned(), loaded, &self.options, &self.manifest);
+        unit.inherit_record(self.exec.state_for(name), &self.manifest);
+        unit.models = models;
+        self.programs.add(name, unit);
     }
 
-    fn add(&mut self, name: &str, reconciler: Reconciler) {
-        self.reconcilers.insert(name.to_owned(), reconciler);
-        self.return_inputs(name);
+    /// Partitions the units, and gives each program its resources that have never loaded.
+    pub(super) fn regroup(&mut self, now: Duration) {
+        let mut unloaded = Vec::new();
+        if !self.broken.is_empty() {
+            let (units, mut records) = (self.programs.units(), self.manifest.records());
+            let claimed: BTreeSet<_> = units
+                .filter(|(_, unit)| !self.broken.contains_key(&**unit.family()))
+                .map(|(_, unit)| &unit.resource().dest)
+                .collect();
+            // Their destinations are unknown, so any other file may be theirs.
+            let is_written =
+                records.any(|(dest, record)| record.applied.is_some() && !claimed.contains(dest));
+            for (name, broken) in &mut self.broken {
+                broken.keys = broken.keys.take().or_else(|| self.snapshot.clone());
+                if let (Some(reader), Some(keys)) = (&broken.fault.reader, &broken.keys) {
+                    let holder = Holder {
+                        name: name.as_str().into(),
+                        models: keys.clone(),
+                        likeness: Likeness::of(is_written),
+                        is_failing: true,
+                        checked: None,
+                    };
+                    let is_exec = self.exec.is_users() && reader.is_passive;
+                    unloaded.push((Link::of(reader, is_exec), holder));
+                }
+            }
+        }
+        self.programs.regroup(now, unloaded);
     }
 
-    /// Gives a resource its dormant inputs, unless its name has vanished and not returned.
+    /// Gives a unit its dormant inputs, unless its name has vanished and not returned.
     pub(super) fn return_inputs(&mut self, name: &str) {
-        let (Some(inputs), Some(reconciler)) =
-            (self.dormant.files.get(name), self.reconcilers.get_mut(name))
-        else {
+        let Some(inputs) = self.dormant.files.get(name) else {
             return;
         };
-        if (inputs.vanished_with.is_none() || !reconciler.is_vanishing())
+        if let Some(unit) = self.programs.unit_quietly(name)
+            && !unit.is_busy()
+            && (inputs.vanished_with.is_none() || !unit.is_vanishing())
             && let Some(inputs) = self.dormant.files.remove(name)
         {
-            reconciler.inherit_inputs(inputs, &self.manifest);
+            unit.inherit_inputs(inputs, &self.manifest);
         }
     }
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::{Effect, Machine};
+use super::Machine;
 use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
 use crate::render::left_out::LeftOut;
@@ -18,14 +18,15 @@ pub(crate) enum Values {
 }
 
 impl Machine {
-    /// Starts no more passes of the selected resources. Returns whether none of them has one running.
+    /// Starts no more passes of the programs with the selected resources. Returns whether none of them has one running.
     pub(crate) fn pause(&mut self, is_selected: impl Fn(&Resource) -> bool) -> bool {
-        let selected = self
-            .reconcilers
-            .iter()
-            .filter(|(_, one)| is_selected(one.resource()));
-        self.paused = selected.clone().map(|(name, _)| name.clone()).collect();
-        !self.is_partial && !selected.clone().any(|(_, one)| one.is_busy())
+        let selected: Vec<_> = (self.programs.iter())
+            .filter(|(_, program)| {
+                (program.units.values()).any(|unit| is_selected(unit.resource()))
+            })
+            .collect();
+        self.paused = selected.iter().map(|(link, _)| (*link).clone()).collect();
+        !self.is_partial && !selected.iter().any(|(_, program)| program.is_busy())
     }
 
     pub(crate) fn resume(&mut self) {
@@ -33,9 +34,8 @@ impl Machine {
     }
 
     pub(crate) fn left_out(&self, name: &str) -> LeftOut {
-        self.reconcilers
-            .get(name)
-            .map(|one| one.culprits.left_out())
+        let unit = self.programs.unit(name);
+        unit.map(|unit| unit.culprits.left_out())
             .unwrap_or_default()
     }
 
@@ -47,13 +47,12 @@ impl Machine {
         values: Values,
     ) -> u64 {
         for name in names {
-            if let Some(one) = self.reconcilers.get_mut(name) {
+            if let Some(unit) = self.programs.unit_mut(name) {
                 match values {
-                    Values::Proposed => one.remember_baseline(now, &self.manifest),
-                    Values::Stored => one.expect_baseline(),
+                    Values::Proposed => unit.begin_proposal(&self.manifest),
+                    Values::Stored => unit.withdraw_proposal(),
                 }
-                self.manifest.clear_bad(&one.resource().dest);
-                one.schedule.debounce(now);
+                unit.schedule.debounce(now);
             }
         }
         self.passes
@@ -61,63 +60,40 @@ impl Machine {
 
     /// Call this when the proposed values have been stored.
     pub(crate) fn keep_proposal(&mut self) {
-        for reconciler in self.reconcilers.values_mut() {
-            reconciler.keep_proposal();
+        for (_, unit) in self.programs.units_mut() {
+            unit.keep_proposal();
         }
+        self.inputs_version += 1;
     }
 
     /// The result of a resource's passes after number `pass`; `None` until one has ended. A resource that is gone has
     /// succeeded, as after the removal of a `for_each` file.
     pub(crate) fn result_after(&self, name: &str, pass: u64) -> Option<Result<(), String>> {
-        let Some(one) = self.reconcilers.get(name) else {
+        let Some(unit) = self.programs.unit(name) else {
             return Some(Ok(()));
         };
         let exit = self
             .service_failure()
-            .filter(|exit| exit.blames_files && one.exec.state.is_enabled());
-        let error = match (one.result_after(pass)?, exit) {
+            .filter(|exit| exit.blames_files && unit.exec.state.is_enabled());
+        let error = match (unit.result_after(pass)?, exit) {
             (Err(fault), _) => fault.message.clone(),
             (Ok(()), Some(exit)) => exit.message(),
             (Ok(()), None) => return Some(Ok(())),
         };
-        Some(Err(format!("{}: {error}", one.resource().dest.display())))
+        Some(Err(format!("{}: {error}", unit.resource().dest.display())))
     }
 
     /// Whether the last render gave a file that its check did not reject.
     pub(crate) fn has_rendered(&self, name: &str) -> bool {
-        self.reconcilers
-            .get(name)
-            .is_none_or(|one| one.status.has_file())
+        self.programs
+            .unit(name)
+            .is_none_or(|unit| unit.status.has_file())
     }
 
     /// The content that was last put in place.
     pub(crate) fn content(&self, name: &str) -> Option<ContentHash> {
         self.manifest
-            .record(&self.reconcilers.get(name)?.resource().dest)?
+            .record(&self.programs.unit(name)?.resource().dest)?
             .applied
-    }
-
-    /// Makes sure that no later rollback returns to this content.
-    pub(crate) fn forget(&mut self, name: &str, content: ContentHash) {
-        if let Some(one) = self.reconcilers.get(name) {
-            self.manifest.remove_target(&one.resource().dest, content);
-        }
-    }
-
-    /// Puts earlier content back. Returns false if there is no copy of it.
-    pub(crate) fn reinstate(
-        &mut self,
-        name: &str,
-        content: ContentHash,
-        effects: &mut Vec<Effect>,
-    ) -> bool {
-        let Some(reconciler) = self.reconcilers.get(name) else {
-            return false;
-        };
-        let record = self.manifest.record(&reconciler.resource().dest);
-        let number = record
-            .and_then(|record| record.good.iter().find(|one| one.hash == content))
-            .map(|one| one.number);
-        number.is_some() && self.roll_back(name, number, effects).is_ok()
     }
 }

@@ -1,388 +1,242 @@
-//! Reconciles one resource. A pass tries candidates in order, and takes each through the same steps:
+//! Reconciles the files of one program. It runs one pass at a time, and has one timer for all that must be tried again.
 //! ```text
-//!   Current ──► Held ──► Followed ──► AcceptedFile ──► NoFile       `candidates.rs` chooses the next one
-//!
-//!   render ─► stage ─► check ─► replace ─► reload ─► verify         `steps.rs`; the last two candidates begin at replace
+//!   choose units ─► render, check ─► replace ─► reload ─► verify ─► accept
+//!                      ▲   └─ a unit falls behind: filter the others   │
+//!                      └───────────── rejected: step back ◄────────────┘
 //! ```
-//! [`Reconciler::on_step_done`] is the whole sequence. `placement.rs` records the file, and `ending.rs` plans the next pass.
-//! `accepted.rs` keeps the inputs that worked, and `rejection.rs` those that failed. `ahead.rs` adds a step for haproxy.
+//! This file says when a pass starts and which units take part. `pass.rs` moves them through its stages, `rollback.rs` handles a
+//! rejection, and `search.rs` finds the bad change in later passes. Under `--exec`, `trial.rs` delays the acceptance.
 
-mod accepted;
-mod ahead;
-mod baseline;
-mod candidates;
-mod ending;
-mod group;
-mod hold;
-mod overtaking;
-mod placement;
-mod rejection;
-mod schedule;
+mod pass;
+mod rollback;
 mod search;
-mod service;
-mod status;
-mod steps;
+mod services;
 mod trial;
-mod triggers;
-mod version;
 
-use std::mem;
-use std::ops::ControlFlow::{self, Break, Continue};
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use catalog::hash::fnv_1a;
-use store_client::mirror::{ChangeKind, Snapshot};
+use store_client::backoff::Backoff;
 
-use self::accepted::History;
-pub use self::accepted::{Accepted, FileInputs};
-
-use self::ahead::Ahead;
-use self::baseline::Baseline;
-use self::candidates::{Candidate, Ending, Followed, Pass, Purpose};
-pub(super) use self::group::{Activity, Peers};
-use self::hold::Hold;
-pub(super) use self::hold::{Holder, Lag};
-use self::overtaking::Abandoned;
-use self::rejection::KnownFailure;
-use self::schedule::Schedule;
-use self::search::Occasion;
-use self::service::{ExecLink, Service};
-pub(super) use self::status::Outcome;
-use self::status::Status;
+use self::pass::{Pass, Purpose};
+use self::search::Search;
+use self::services::Services;
 use self::trial::Trial;
-use self::version::Versions;
-use super::report::Step;
-use super::{Done, Effect, LoadedResource, Options};
-use crate::decide::culprits::{Culprits, Search};
-use crate::decide::plan::{Failures, Manifest};
-use crate::decide::resource::Resource;
-use crate::render::hash::ContentHash;
-use crate::render::reads::ReadSet;
+use super::Context;
+use super::unit::{Holder, Pace, Role, Unit};
+use crate::decide::plan::{Generation, Manifest};
+use crate::decide::reload::Driver;
 
-#[derive(Debug)]
-pub(super) struct Reconciler {
-    name: String,
-    options: Options,
-    versions: Versions,
-    state: State,
-    /// The running or last pass.
+/// First retry delay. 500 ms: a transient failure, such as a restarting service, ends within seconds.
+const RETRY_MIN: Duration = Duration::from_millis(500);
+/// Longest retry delay. 30 s: a repair is detected within half a minute.
+const RETRY_MAX: Duration = Duration::from_secs(30);
+/// With a full disk, the pause is at least this many times as long as the pass, so that many files do not keep confd busy.
+const STEADY_FACTOR: u32 = 4;
+
+/// The units of a pass, each with its role.
+type Members = BTreeMap<String, Role>;
+
+#[derive(Debug, Default)]
+pub(crate) struct Reconciler {
+    pub(crate) units: BTreeMap<String, Unit>,
+    /// The program's resources that have never loaded.
+    pub(crate) unloaded: Vec<Holder>,
+    /// The holders for which the files are filtered.
+    holders: Vec<Holder>,
     pass: Pass,
-    /// The last render of the current template and settings.
-    current: Rendered,
-    /// The last render of the accepted ones, while the current ones fail.
-    followed: Option<Followed>,
-    history: History,
-    failure: Option<KnownFailure>,
-    hold: Hold,
-    service: Service,
-    ahead: Option<Ahead>,
-    pub(super) schedule: Schedule,
-    pub(super) culprits: Culprits,
-    pub(super) exec: ExecLink,
-    trial: Option<Trial>,
-    baseline: Option<Baseline>,
-    abandoned: Option<Abandoned>,
-    pub(super) status: Status,
-}
-
-#[derive(Debug, Default)]
-struct Rendered {
-    keys: Snapshot,
-    /// The newest version of the resource at that time.
-    version: Option<ContentHash>,
-    /// `None` before the first pass.
-    reads: Option<ReadSet>,
-    /// `None` if the render has failed.
-    content: Option<ContentHash>,
-}
-
-#[derive(Debug)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "a box would add an allocation to each step"
-)]
-enum State {
-    Idle,
-    Trying {
-        candidate: Candidate,
-        step: PassStep,
-        since: Duration,
-    },
-}
-
-/// The step whose result the pass waits for. A hash identifies the candidate's content.
-#[derive(Debug)]
-enum PassStep {
-    /// Before older inputs return, the program's other files drop the instances that those do not protect (`holds.rs`).
-    AwaitPeers,
-    Render {
-        /// A newer version of the resource, which this render tries first.
-        edit: Option<LoadedResource>,
-        /// Changes that arrived during the render. They are matched against its reads when it ends.
-        buffered: Vec<(String, ChangeKind)>,
-    },
-    SendServers(ContentHash, Arc<[u8]>),
-    /// With `--noop`, this only compares, and is the last step.
-    Stage(ContentHash),
-    Check(ContentHash),
-    Search(Box<Search>, Occasion),
-    Replace {
-        content: ContentHash,
-        /// The content that the service was confirmed to run on before.
-        running: Option<ContentHash>,
-        /// Content that confd put in place before, and that the service has not accepted.
-        unaccepted: Option<ContentHash>,
-    },
-    Reload(ContentHash),
-    Verify,
-}
-
-/// Each step either starts another one, or ends its candidate.
-type Flow = ControlFlow<Ending, PassStep>;
-
-/// What a pass needs from the machine.
-pub(super) struct Context<'a> {
-    pub(super) now: Duration,
-    /// The newest keys.
-    pub(super) keys: &'a Snapshot,
-    pub(super) holders: &'a [Holder],
-    /// The part of the group's other members in the result that has just arrived.
-    pub(super) peers: Peers,
-    /// The service has rejected the inputs of a file of the same `for_each`.
-    pub(super) is_family_rejected: bool,
-    pub(super) manifest: &'a mut Manifest,
-    pub(super) orders: &'a mut Orders,
-}
-
-/// What the passes of one input ask for.
-#[derive(Debug, Default)]
-pub(super) struct Orders {
-    pub(super) effects: Vec<Effect>,
-    /// The accepted contents to keep copies of, each with its resource.
-    pub(super) copies: Vec<(String, ContentHash)>,
-    pub(super) must_save: bool,
-    /// The inputs of `for_each` files whose names have vanished during an error.
-    pub(super) retired: Vec<(String, FileInputs)>,
+    search: Search,
+    services: Services,
+    trial: Trial,
+    retry_at: Option<Duration>,
+    /// `None` before the first pass, and without `--interval`.
+    resync_at: Option<Duration>,
 }
 
 impl Reconciler {
-    pub(super) fn start_pass(&mut self, number: u64, context: &mut Context<'_>) {
-        self.status.trigger = if self.exec.read_at_start {
-            "the service was started".to_owned()
-        } else {
-            self.schedule.trigger(context.now)
-        };
-        self.status.counts.passes += 1;
-        self.pass = self.pass.next(number, context.now);
-        let is_known_to_fail = self.review_failure(context);
-        self.schedule.pass_started(context.now);
-        let flow = if is_known_to_fail {
-            Break(Ending::Skipped)
-        } else {
-            self.begin(Candidate::Current, context)
-        };
-        self.proceed(Candidate::Current, flow, context);
-    }
-
-    /// Advances the pass with the result of its step.
-    pub(super) fn on_step_done(&mut self, done: Done, context: &mut Context<'_>) {
-        use PassStep::{Check, Reload, Render, Replace, Search, SendServers, Stage, Verify};
-        let State::Trying {
-            candidate,
-            step,
-            since,
-        } = mem::replace(&mut self.state, State::Idle)
-        else {
-            return;
-        };
-        let peers = context.peers;
-        let rejected = |step, fault| Break(Ending::rejected(step, fault, peers));
-        let flow = match (step, done) {
-            (Check(_), Done::Superseded) if self.pass.purpose != Purpose::Retry => {
-                Break(Ending::Postponed)
-            }
-            (Render { .. } | Check(_), Done::Superseded) => Break(Ending::Inconclusive),
-            (Render { edit, buffered }, Done::Rendered(output)) => {
-                self.activate(edit, context);
-                self.on_rendered(candidate, output, &buffered, context)
-            }
-            (Render { edit, buffered }, Done::RenderedOlder(output, fault)) => {
-                self.on_edit_failed(context.now, edit.as_ref(), *fault, &output.reads);
-                self.on_rendered(candidate, output, &buffered, context)
-            }
-            (SendServers(content, text), Done::Sent(sent)) => {
-                self.on_sent(content, text, sent, context)
-            }
-            (Stage(_), Done::Compared(Ok(differs))) => {
-                self.status.would_change = differs;
-                Break(Ending::Accepted)
-            }
-            (Stage(content), Done::Staged(Ok(is_same))) => {
-                self.on_staged(candidate, content, is_same, context)
-            }
-            (Check(content), Done::Checked(Ok(()))) => self.replace(candidate, content, context),
-            (Check(_), Done::Checked(Err(fault))) => {
-                self.on_check_failed(candidate, fault, context)
-            }
-            (Search(search, occasion), Done::Probed(result)) => {
-                self.on_probed(search, occasion, result, context)
-            }
-            (
-                Replace {
-                    content,
-                    running,
-                    unaccepted,
-                },
-                Done::Replaced(Ok(replaced)),
-            ) => {
-                self.on_replaced(replaced, unaccepted, context.manifest);
-                self.reload(candidate, content, running, context)
-            }
-            (Replace { content, .. }, Done::Restored(Ok(is_same))) => {
-                self.on_restored(candidate, content, is_same, context)
-            }
-            (Replace { content, .. }, Done::Withdrawn(Ok(()))) => {
-                self.on_restored(candidate, content, false, context)
-            }
-            (Reload(_), Done::Reloaded(result)) => self.on_reloaded(candidate, result, context),
-            (Verify, Done::Verified(result)) => self.on_verified(candidate, result, context),
-            (Stage(_), Done::Staged(Err(fault)) | Done::Compared(Err(fault))) => {
-                rejected(Step::Stage, fault)
-            }
-            (Replace { .. }, Done::Replaced(Err(fault))) => rejected(Step::Replace, fault),
-            (Replace { .. }, Done::Restored(Err(fault)) | Done::Withdrawn(Err(fault))) => {
-                rejected(Step::Restore, fault)
-            }
-            // The result of a step that is not in progress.
-            (step, _) => {
-                self.state = State::Trying {
-                    candidate,
-                    step,
-                    since,
-                };
-                return;
-            }
-        };
-        self.proceed(candidate, flow, context);
-    }
-
-    /// Waits for the step that has begun, or goes on with the next candidate, or ends the pass.
-    fn proceed(&mut self, candidate: Candidate, flow: Flow, context: &mut Context<'_>) {
-        match flow {
-            Continue(step) => {
-                self.state = State::Trying {
-                    candidate,
-                    step,
-                    since: context.now,
-                };
-            }
-            Break(ending) => {
-                self.record_attempt(candidate, ending, context);
-                match self.next_candidate(context) {
-                    Some(next) => self.try_candidate(next, context),
-                    None => self.end_pass(context),
-                }
-            }
-        }
-    }
-
-    fn try_candidate(&mut self, candidate: Candidate, context: &mut Context<'_>) {
-        let flow = if self.may_be_held() && !candidate.has_current_settings() {
-            Continue(PassStep::AwaitPeers)
-        } else {
-            self.begin(candidate, context)
-        };
-        self.proceed(candidate, flow, context);
-    }
-
-    /// Ends [`PassStep::AwaitPeers`].
-    pub(super) fn resume(&mut self, context: &mut Context<'_>) {
-        let Some((candidate, PassStep::AwaitPeers)) = self.trying() else {
-            return;
-        };
-        self.state = State::Idle;
-        let Some(candidate) = self.admitted_candidate(candidate, context) else {
-            return self.end_pass(context);
-        };
-        let flow = self.begin(candidate, context);
-        self.proceed(candidate, flow, context);
-    }
-
-    /// The first pass is due at once. `failures` continues the backoff from before a restart.
-    pub(super) fn new(
-        now: Duration,
-        name: String,
-        loaded: LoadedResource,
-        options: &Options,
-        failures: Failures,
-    ) -> Self {
-        // Each resource has different jitter.
-        let seed = options.seed ^ fnv_1a(name.bytes());
-        Self {
-            options: options.clone(),
-            schedule: Schedule::new(now, &loaded.resource, seed, failures),
-            versions: Versions::new(&name, loaded),
-            name,
-            state: State::Idle,
-            pass: Pass::default(),
-            current: Rendered::default(),
-            followed: None,
-            history: History::default(),
-            failure: None,
-            hold: Hold::default(),
-            service: Service::Listening,
-            ahead: None,
-            culprits: Culprits::default(),
-            exec: ExecLink::default(),
-            trial: None,
-            baseline: None,
-            abandoned: None,
-            status: Status::default(),
-        }
-    }
-
-    pub(super) fn pass(&self) -> u64 {
-        self.pass.number
-    }
-
-    /// The name and the pass number for an effect.
-    fn id(&self) -> (String, u64) {
-        (self.name.clone(), self.pass.number)
-    }
-
-    /// The running candidate and its step.
-    fn trying(&self) -> Option<(Candidate, &PassStep)> {
-        match &self.state {
-            State::Idle => None,
-            State::Trying {
-                candidate, step, ..
-            } => Some((*candidate, step)),
-        }
-    }
-
-    /// The active version of the resource.
-    pub(super) fn resource(&self) -> &Resource {
-        &self.versions.active.resource
-    }
-
-    pub(super) fn is_busy(&self) -> bool {
-        self.trying().is_some() || self.abandoned.is_some()
-    }
-
-    /// The outcome of the last pass, unless another pass is running or must follow immediately.
-    pub(super) fn outcome(&self) -> Option<Outcome> {
-        self.status
-            .outcome
-            .filter(|_| !self.is_busy() && !self.schedule.is_urgent())
-    }
-
-    /// When the next pass is due; `None` during a pass.
-    pub(super) fn due(&self) -> Option<Duration> {
-        let is_finished = self.options.once && self.status.outcome.is_some();
-        if self.is_busy() || self.versions.waits_for_keys || is_finished {
+    /// When the next pass is due; `None` during a pass. See [`Unit::lacks_keys`].
+    pub(crate) fn due(&self, is_partial: bool) -> Option<Duration> {
+        if self.is_busy() {
             return None;
         }
-        self.schedule.due()
+        let changes = self.units.values().filter_map(|unit| {
+            let due = unit.due().filter(|_| !unit.lacks_keys(is_partial))?;
+            Some(due.max(self.services.not_before(unit)))
+        });
+        let retry = self.retry_at.map(|at| at.max(self.services.all_free_at()));
+        changes.chain(retry).chain(self.resync_at).min()
+    }
+
+    /// Starts the pass that is due. A change goes first, but cannot postpone a retry for ever.
+    pub(crate) fn start(&mut self, context: &mut Context<'_>) {
+        let now = context.now;
+        if self.resync_at.is_some_and(|at| at <= now) {
+            self.resync(now, false, context.manifest);
+        }
+        if self.resync_at.is_none() && !context.options.once {
+            let interval = context.options.resync;
+            self.resync_at = (!interval.is_zero()).then(|| now + interval);
+        }
+        let mut members = self.changed_units(context);
+        let patience = if members.is_empty() {
+            Duration::ZERO
+        } else {
+            RETRY_MAX
+        };
+        let is_free = self.services.all_free_at() <= now;
+        let retry = self.retry_at.take_if(|at| *at + patience <= now && is_free);
+        let mut purpose = Purpose::Change;
+        if retry.is_some() {
+            let (turn, retried) = self.next_turn(context);
+            let retried = retried.into_iter();
+            members.extend(retried.filter(|(name, _)| {
+                (self.units.get(name)).is_some_and(|unit| !unit.lacks_keys(context.is_partial))
+            }));
+            purpose = turn;
+        }
+        self.begin_pass(purpose, &members, context);
+        for (name, role) in &members {
+            self.drive(name, context, |unit, context| unit.begin(*role, context));
+        }
+        if self.retry_at.is_some() && self.covers_retry(context) {
+            self.retry_at = None;
+        }
+        self.advance(context);
+    }
+
+    /// Whether the pass that has just begun repeats all that has failed.
+    fn covers_retry(&self, context: &Context<'_>) -> bool {
+        let is_covered = |unit: &Unit| {
+            let retry = unit.retry(self.services.is_away(unit, context.now), context.manifest);
+            retry.is_none_or(|(role, _)| role == Role::Retry && unit.tries_current())
+                && !self.search.is_owed(unit, context.manifest)
+        };
+        self.search.pause().is_none() && self.units.values().all(is_covered)
+    }
+
+    /// The units whose changes are due. Others share the pass, unless their user has asked for a delay.
+    fn changed_units(&self, context: &Context<'_>) -> Members {
+        let changed = self.units.iter().filter(|(_, unit)| {
+            let resource = unit.resource();
+            let may_be_early = resource.quiet_first.is_zero() && resource.splay.is_zero();
+            (unit.due()).is_some_and(|due| due <= context.now || may_be_early)
+                && self.services.not_before(unit) <= context.now
+                && !unit.lacks_keys(context.is_partial)
+        });
+        changed
+            .map(|(name, _)| (name.clone(), Role::Change))
+            .collect()
+    }
+
+    /// The next group of the search, or else all units that need another attempt.
+    fn next_turn(&mut self, context: &Context<'_>) -> (Purpose, Members) {
+        let (now, manifest) = (context.now, &*context.manifest);
+        if let Some(turn) = self.search.next_turn(&self.units, manifest) {
+            self.trial.end_rollback();
+            return turn;
+        }
+        let mut members = Members::new();
+        for (name, unit) in &self.units {
+            match unit.retry(self.services.is_away(unit, now), manifest) {
+                Some((_, Pace::AfterExit)) if now < self.trial.next_attempt => {}
+                Some((role, pace)) => {
+                    members.insert(name.clone(), role);
+                    if pace == Pace::AfterExit {
+                        self.trial.end_rollback();
+                    }
+                }
+                None => {}
+            }
+        }
+        self.search.after_retry(members, &self.units, manifest)
+    }
+
+    /// Sets the timer at the end of a pass that has taken this long. A retry that was due earlier stays due.
+    fn plan_retry(&mut self, took: Duration, context: &Context<'_>) {
+        let (now, manifest) = (context.now, &*context.manifest);
+        let seed = context.options.seed ^ *context.passes;
+        let paces = self.units.values().filter_map(|unit| {
+            let retry = unit.retry(self.services.is_away(unit, now), manifest);
+            let pace = retry.map(|(_, pace)| pace);
+            let is_owed = self.search.is_owed(unit, manifest);
+            let pace = pace
+                .into_iter()
+                .chain(is_owed.then(|| Pace::Backoff(unit.status.failures())));
+            let delays = pace.map(|pace| match pace {
+                Pace::AtOnce => Duration::ZERO,
+                Pace::Steady => RETRY_MIN.max(took * STEADY_FACTOR).min(RETRY_MAX),
+                Pace::Backoff(failures) => Backoff::new(RETRY_MIN, RETRY_MAX, seed)
+                    .with_failures(failures.saturating_sub(1))
+                    .delay(),
+                Pace::Slow => RETRY_MAX,
+                Pace::AfterExit => self.trial.next_attempt.saturating_sub(now),
+            });
+            let is_blocked = unit.lacks_keys(context.is_partial);
+            Some(delays.min()?.max(RETRY_MIN * u32::from(is_blocked)))
+        });
+        let delay = self.search.pause().or_else(|| paces.min());
+        let earlier = self.retry_at;
+        self.retry_at = delay.map(|delay| earlier.unwrap_or(Duration::MAX).min(now + delay));
+    }
+
+    /// Compares all files with their renders, and gives rejected inputs another attempt, because the service may have failed by
+    /// chance. A service under `--exec` is disturbed for that only on request.
+    pub(crate) fn resync(&mut self, now: Duration, is_requested: bool, manifest: &mut Manifest) {
+        let cause = if is_requested {
+            self.trial.next_attempt = now;
+            "a resync was requested"
+        } else {
+            "periodic resync"
+        };
+        // The running pass has compared its files before this request.
+        self.resync_at = self.is_busy().then_some(now);
+        for unit in self.units.values_mut() {
+            unit.resync(now, cause);
+            if is_requested || !unit.exec.state.is_enabled() {
+                unit.doubt(manifest);
+            }
+        }
+        self.retry_at = Some(now);
+    }
+
+    /// Starts a manual rollback as a pass of its own.
+    pub(crate) fn roll_back(&mut self, name: &str, good: Generation, context: &mut Context<'_>) {
+        self.trial.forget(name);
+        self.begin_pass(
+            Purpose::Change,
+            &[(name.to_owned(), Role::Change)].into(),
+            context,
+        );
+        self.drive(name, context, |unit, context| {
+            unit.roll_back_to(good, context);
+        });
+        self.advance(context);
+    }
+
+    /// `started` is the start of a service that a reload would restart.
+    pub(crate) fn service_appeared(
+        &mut self,
+        now: Duration,
+        driver: &Driver,
+        started: Option<Duration>,
+    ) {
+        let units = self.units.values_mut();
+        let mut absences = BTreeMap::new();
+        for unit in units.filter(|unit| unit.resource().reload.as_ref() == Some(driver)) {
+            let service = absences.entry(unit.service());
+            if let Some(since) = service.or_insert_with_key(|key| self.services.appeared(key)) {
+                unit.service_appeared(now, started > Some(*since));
+            }
+        }
+    }
+
+    /// Whether a file depends on its accepted inputs.
+    pub(crate) fn has_failure(&self) -> bool {
+        self.holders.iter().any(|holder| holder.is_failing)
+    }
+
+    /// Whether a single run has to go on.
+    pub(crate) fn has_work(&self) -> bool {
+        self.is_busy() || self.retry_at.is_some()
     }
 }

@@ -133,8 +133,6 @@ pub struct Report {
     pub trigger: String,
     /// Failed passes since the last good one.
     pub attempts: u32,
-    /// When the next pass is due.
-    pub due: Option<Duration>,
     /// When the last pass succeeded.
     pub succeeded: Option<Duration>,
     /// Content in place, as a hash; `None` if never applied.
@@ -194,7 +192,6 @@ impl Report {
             load_fault: Some(fault),
             trigger: String::new(),
             attempts: 0,
-            due: None,
             succeeded: None,
             applied: None,
             reloaded: None,

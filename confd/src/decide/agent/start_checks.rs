@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Done, Effect, Fault, FaultKind, Machine, Phase, Reconciler, Report, Step};
+use super::{Done, Effect, Fault, FaultKind, Machine, Phase, Report, Step, Unit};
 use crate::decide::plan::Manifest;
 use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
@@ -40,10 +40,8 @@ pub(super) struct StartCheck {
 
 impl StartCheck {
     /// The answer is checked before an unproven verification, so that the failure of that one hides nothing.
-    fn awaits_answer(&self, reconciler: &Reconciler, manifest: &Manifest) -> bool {
-        !self.has_answered
-            && reconciler.resource().should_answer()
-            && !is_proven(reconciler, manifest)
+    fn awaits_answer(&self, unit: &Unit, manifest: &Manifest) -> bool {
+        !self.has_answered && unit.resource().should_answer() && !is_proven(unit, manifest)
     }
 }
 
@@ -57,8 +55,8 @@ impl Machine {
 
     /// Call this for each start of the service, before passing on the result of a step.
     pub fn expect_start_checks(&mut self) {
-        for (name, reconciler) in self.reconcilers.iter() {
-            if self.exec.is_users() && reconciler.can_verify_start() {
+        for (name, unit) in self.programs.units() {
+            if self.exec.is_users() && unit.can_verify_start() {
                 let check = self.start_checks.entry(name.clone()).or_default();
                 *check = StartCheck {
                     running: check.running,
@@ -74,16 +72,16 @@ impl Machine {
             self.start_checks.contains_key(name) || (self.exec.is_users() && self.awaits_service());
         is_expected
             && self
-                .reconcilers
-                .get(name)
+                .programs
+                .unit(name)
                 .is_some_and(|one| one.has_file_to_verify(&self.manifest))
     }
 
     pub fn start_withholds_readiness(&self, name: &str) -> bool {
-        let is_binding = |(check, one): (&StartCheck, &Reconciler)| {
+        let is_binding = |(check, one): (&StartCheck, &Unit)| {
             is_proven(one, &self.manifest) || check.awaits_answer(one, &self.manifest)
         };
-        let both = self.start_checks.get(name).zip(self.reconcilers.get(name));
+        let both = self.start_checks.get(name).zip(self.programs.unit(name));
         self.is_unverified(name) && both.is_none_or(is_binding)
     }
 
@@ -91,21 +89,23 @@ impl Machine {
         if !self.exec.is_up() || self.service_failure().is_some() || self.snapshot.is_none() {
             return;
         }
-        let (all, manifest) = (&self.reconcilers, &self.manifest);
+        let (all, manifest) = (&self.programs, &self.manifest);
         self.start_checks
-            .retain(|name, _| all.get(name).is_some_and(Reconciler::can_verify_start));
+            .retain(|name, _| all.unit(name).is_some_and(Unit::can_verify_start));
         let running = self.running_start_checks();
-        let due = self.start_checks.iter_mut().filter(|(name, check)| {
-            check.running.is_none()
+        let due = self.start_checks.iter_mut().filter_map(|(name, check)| {
+            let unit = all.unit(name)?;
+            let is_due = check.running.is_none()
                 && check.due <= now
-                && all[*name].has_file_to_verify(manifest)
-                && !all[*name].verifies_in_pass(manifest)
+                && unit.has_file_to_verify(manifest)
+                && !unit.verifies_in_pass(manifest);
+            is_due.then_some((name, unit, check))
         });
-        for (name, check) in due.take(RUNNING_MAX.saturating_sub(running)) {
+        for (name, unit, check) in due.take(RUNNING_MAX.saturating_sub(running)) {
             self.passes += 1;
             let (name, pass) = (name.clone(), *check.running.insert(self.passes));
-            let applied = all[&name].applied(manifest);
-            let needs_only_answer = check.awaits_answer(&all[&name], manifest);
+            let applied = unit.applied(manifest);
+            let needs_only_answer = check.awaits_answer(unit, manifest);
             effects.push(Effect::VerifyStart {
                 name,
                 pass,
@@ -127,7 +127,7 @@ impl Machine {
         let (Done::Verified(result), Some(check)) = (done, self.start_checks.get_mut(name)) else {
             return;
         };
-        let Some(one) = self.reconcilers.get(name) else {
+        let Some(one) = self.programs.unit(name) else {
             return;
         };
         let is_own = check.running.take_if(|own| *own == pass).is_some();
@@ -195,16 +195,16 @@ impl Machine {
 }
 
 /// Whether the verification is known to succeed after a start, without a reload.
-fn is_proven(reconciler: &Reconciler, manifest: &Manifest) -> bool {
-    let resource = reconciler.resource();
+fn is_proven(unit: &Unit, manifest: &Manifest) -> bool {
+    let resource = unit.resource();
     let record = manifest.record(&resource.dest);
     record.is_some_and(|record| record.start_verified_by == Some(verification_hash(resource)))
 }
 
 /// Whether a success before this start's first reload shows that the verification needs none. What a reload script has done
 /// can outlast the service: a helper until its container ends, and a file for longer than the state folder.
-fn success_is_proof(reconciler: &Reconciler, manifest: &Manifest) -> bool {
-    let resource = reconciler.resource();
+fn success_is_proof(unit: &Unit, manifest: &Manifest) -> bool {
+    let resource = unit.resource();
     let Some(record) = manifest.record(&resource.dest) else {
         return false;
     };
@@ -215,10 +215,9 @@ fn success_is_proof(reconciler: &Reconciler, manifest: &Manifest) -> bool {
 }
 
 /// Whether there is more to check than an answer. The URLs describe only a rendered file.
-fn has_verification(reconciler: &Reconciler, manifest: &Manifest) -> bool {
-    let resource = reconciler.resource();
-    resource.verify_cmd.is_some()
-        || (resource.is_verified() && reconciler.applied(manifest).is_some())
+fn has_verification(unit: &Unit, manifest: &Manifest) -> bool {
+    let resource = unit.resource();
+    resource.verify_cmd.is_some() || (resource.is_verified() && unit.applied(manifest).is_some())
 }
 
 /// Covers `reload_cmd`, because a proof may not hold beside another one.

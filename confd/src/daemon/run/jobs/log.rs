@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Jobs, StepResult};
 use crate::daemon::run::services::ONLY_SIGNALLED;
-use crate::decide::agent::{Absence, Done, Output, Replaced};
+use crate::decide::agent::{Absence, Done, FaultKind, Output, Replaced};
 
 impl Jobs {
     pub(in crate::daemon::run) fn log(&mut self, finished: &StepResult) {
@@ -14,6 +14,12 @@ impl Jobs {
             true => "rollback: restored an earlier file",
             false => "the service rejected the new file: restored the last good one",
         };
+        if matches!(
+            finished.done,
+            Done::Replaced(Ok(_)) | Done::Staged(Ok(true))
+        ) {
+            self.lacks_space.remove(resource);
+        }
         let job = self.jobs.get(resource);
         let inputs = (job.is_some_and(|job| job.accepted.is_some()))
             .then_some("the last accepted template and settings");
@@ -79,7 +85,7 @@ impl Jobs {
                 if elapsed.is_zero() && job.is_some_and(|job| job.is_ahead) {
                     tracing::debug!(%resource, "cancelled a check because more servers have changed");
                 } else if elapsed.is_zero() {
-                    tracing::info!(%resource, "cancelled a repeated check because its input has changed");
+                    tracing::info!(%resource, "cancelled a check or verification because a change waits for it");
                 } else {
                     tracing::warn!(%resource, "cancelled a render after {elapsed:.1?} because its input has changed");
                 }
@@ -103,6 +109,9 @@ impl Jobs {
                 return;
             }
         };
+        if fault.kind == FaultKind::NoSpace && !self.lacks_space.insert(resource.clone()) {
+            return;
+        }
         let output = (!finished.output.is_empty()).then_some(finished.output.as_str());
         tracing::error!(%resource, step, inputs, hint = fault.hint.as_deref(), output, "{}", fault.message);
     }

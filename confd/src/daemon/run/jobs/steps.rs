@@ -12,7 +12,7 @@ use crate::daemon::run::listeners::Delivery;
 use crate::daemon::run::preview::print_diff;
 use crate::daemon::run::render_timer::{GRACE_MIN, PassTimer};
 use crate::daemon::run::writer::Subject;
-use crate::daemon::run::{copies, services, staging, start_check, versions};
+use crate::daemon::run::{copies, services, staging, versions};
 use crate::decide::additions::locate;
 use crate::decide::agent::{Done, Fault, FaultKind, LastGood, Output, Replaced};
 use crate::decide::plan::Manifest;
@@ -224,29 +224,6 @@ impl Jobs {
         });
     }
 
-    pub(super) fn check(&mut self, name: String, pass: u64) {
-        let staged = self.staged(&name);
-        let Some(resource) = self.resource(&name).filter(|_| !staged.is_empty()) else {
-            return self.fail_without_pass(name, pass, Done::Checked);
-        };
-        let is_ahead = self.jobs.get(&name).is_some_and(|job| job.is_ahead);
-        let timer = PassTimer::new(if is_ahead { Duration::ZERO } else { GRACE_MIN });
-        self.timers.insert(name.clone(), timer.clone());
-        let check = async move {
-            tokio::select! {
-                // Cancelling kills `check_cmd`.
-                outcome = services::check(&resource, &staged) => outcome,
-                // Only observes.
-                () = timer.hurried() => (Err(Fault::new("cancelled").with_kind(FaultKind::OverLimit)), String::new()),
-            }
-        };
-        let done = |result: Result<(), Fault>| match result {
-            Err(fault) if fault.kind == FaultKind::OverLimit => Done::Superseded,
-            result => Done::Checked(result),
-        };
-        self.spawn(name, pass, done, check);
-    }
-
     /// Moves the staged files into place, or deletes the file of a removed `for_each` item.
     pub(super) fn replace(
         &mut self,
@@ -356,49 +333,6 @@ impl Jobs {
         )
     }
 
-    pub(super) fn verify(&mut self, name: String, pass: u64) {
-        let Some(resource) = self.resource(&name) else {
-            return self.fail_without_pass(name, pass, Done::Verified);
-        };
-        let exec = self.exec.clone();
-        let is_trying = self.is_trying;
-        let verify = async move {
-            tokio::select! {
-                // Cancelling kills `verify_cmd`.
-                outcome = services::unless_exited(services::verify(&resource), exec) => outcome,
-                // Only observes.
-                Some(fault) = services::refuted(&resource), if is_trying => (Err(fault), String::new()),
-            }
-        };
-        self.spawn(name, pass, Done::Verified, verify);
-    }
-
-    pub(super) fn verify_start(
-        &mut self,
-        name: String,
-        pass: u64,
-        applied: Option<ContentHash>,
-        needs_only_answer: bool,
-    ) {
-        let Some(resource) = self.resource(&name) else {
-            return self.fail_without_pass(name, pass, Done::Verified);
-        };
-        if needs_only_answer {
-            self.answer_checks.insert(pass);
-        }
-        // Reads one small file inline.
-        let copy = applied.filter(|_| resource.verify_hash.is_some() && !needs_only_answer);
-        let copy = copy.and_then(|hash| self.storage.generations.content(hash).ok());
-        let check = Box::pin(async move {
-            if needs_only_answer {
-                return start_check::await_answer(&resource).await;
-            }
-            start_check::verify(resource, applied.is_some(), copy).await
-        });
-        let verify = services::unless_exited(check, self.exec.clone());
-        self.spawn(name, pass, Done::Verified, verify);
-    }
-
     pub(super) fn restore(
         &mut self,
         name: String,
@@ -490,7 +424,7 @@ impl Jobs {
         }
     }
 
-    fn staged(&self, name: &str) -> Vec<Staged> {
+    pub(super) fn staged(&self, name: &str) -> Vec<Staged> {
         let job = self.jobs.get(name);
         job.map(|job| job.staged.clone()).unwrap_or_default()
     }
@@ -502,7 +436,7 @@ impl Jobs {
     }
 
     /// Fails a step whose pass has no data. That is a bug, but it must not leave the resource waiting forever.
-    fn fail_without_pass<T>(
+    pub(super) fn fail_without_pass<T>(
         &mut self,
         name: String,
         pass: u64,

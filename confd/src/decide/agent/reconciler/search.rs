@@ -1,129 +1,125 @@
-//! The step that searches for rejected routes (see `decide/culprits.rs`). The search only checks files; the pass that follows
-//! at once applies its result.
+//! Finds the bad change among those that a service has rejected together. Each turn is a pass of its own, so a change of instances
+//! waits for at most one of them.
+//!
+//! The suspects are tried in halves. Before that, a new rejection is tried together with the earlier ones, because a certificate that
+//! has failed beside the old key is valid with the new one.
 
-use std::mem;
-use std::ops::ControlFlow::{Break, Continue};
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::time::Duration;
 
-use super::{Candidate, Context, Ending, Flow, PassStep, Peers, Reconciler};
-use crate::decide::agent::{Absence, Effect, Fault, FaultKind, Step};
-use crate::decide::culprits::{Search, Verdict};
+use super::Members;
+use super::pass::Purpose;
+use crate::decide::agent::unit::{Role, Unit};
+use crate::decide::plan::Manifest;
 
-/// Why a search runs, which decides how the candidate ends if it finds nothing.
-#[derive(Debug)]
-pub(super) enum Occasion {
-    CheckFailed(Fault),
-    /// The service rejected a file that was not checked before.
-    ReloadFailed(Fault, Peers),
-    /// Nothing has failed: a route gets another chance, or the service is about to start on an unchecked file.
-    Precaution,
+#[derive(Debug, Default)]
+pub(super) struct Search {
+    /// The groups that wait for their turn, the next one last.
+    groups: Vec<Vec<(String, Role)>>,
+    /// The next group is known to fail: it just has, or its other half has passed.
+    is_next_bad: bool,
+    together: Together,
+    /// The time between two turns. It is as long as the last rejection took, or longer than the service took to exit.
+    pub(super) pause: Duration,
 }
 
-impl Reconciler {
-    /// Starts a search before the render is staged, if one is due.
-    pub(super) fn search_ahead(&mut self, context: &mut Context<'_>) -> Option<PassStep> {
-        let is_retry_due = self.culprits.is_retry_due();
-        if mem::take(&mut self.pass.has_searched) {
-            // Apply that result first, or a route that keeps changing would delay all others.
-            if is_retry_due {
-                self.schedule.debounce(context.now);
-            }
-            return None;
-        }
-        let starts_unchecked = self.exec.state.is_pending() && self.checks_on_reload();
-        let search = (is_retry_due || starts_unchecked).then(|| self.new_search(false))??;
-        Some(self.probe(search, Occasion::Precaution, context))
-    }
+/// When all rejected units are tried together.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Together {
+    /// No pass has ended yet. The previous run may have ended before it could try that.
+    #[default]
+    Unknown,
+    NotDue,
+    /// The program's other settings have changed. Units that have ended the service take no part.
+    AtRetry,
+    NextTurn,
+}
 
-    pub(super) fn on_check_failed(
-        &self,
-        candidate: Candidate,
-        fault: Fault,
-        context: &mut Context<'_>,
-    ) -> Flow {
-        // The routes of the other candidates were accepted before.
-        let may_search = candidate.has_current_settings() && fault.kind != FaultKind::Inconclusive;
-        match may_search.then(|| self.new_search(true)).flatten() {
-            Some(search) => Continue(self.probe(search, Occasion::CheckFailed(fault), context)),
-            None => Break(Ending::rejected(Step::Check, fault, context.peers)),
+impl Search {
+    /// These units have failed together. `has_partners` says that the service has rejected others before.
+    pub(super) fn failed(&mut self, suspects: Vec<(String, Role)>, has_partners: bool) {
+        if has_partners {
+            self.together = Together::NextTurn;
+        }
+        self.is_next_bad = suspects.len() > 1;
+        if self.is_next_bad {
+            self.groups.push(suspects);
         }
     }
 
-    pub(super) fn on_reload_failed(
-        &self,
-        candidate: Candidate,
-        fault: Fault,
-        context: &mut Context<'_>,
-    ) -> Flow {
-        let may_search = candidate.has_current_settings()
-            && self.checks_on_reload()
-            && fault.kind != FaultKind::Inconclusive
-            && fault.absence() != Some(Absence::Accepted);
-        let peers = context.peers;
-        match may_search.then(|| self.new_search(false)).flatten() {
-            Some(search) => {
-                Continue(self.probe(search, Occasion::ReloadFailed(fault, peers), context))
-            }
-            None => Break(failed_reload(fault, peers)),
-        }
+    /// A pass has ended with this many rejected units.
+    pub(super) fn note_pass(&mut self, rejected: usize, has_new_settings: bool) {
+        self.together = match self.together {
+            Together::NextTurn => Together::NextTurn,
+            Together::Unknown if rejected > 1 => Together::AtRetry,
+            Together::AtRetry if rejected > 0 => Together::AtRetry,
+            _ if has_new_settings => Together::AtRetry,
+            _ => Together::NotDue,
+        };
     }
 
-    pub(super) fn on_probed(
+    /// `None` unless a turn is waiting.
+    pub(super) fn pause(&self) -> Option<Duration> {
+        (self.together == Together::NextTurn || !self.groups.is_empty()).then_some(self.pause)
+    }
+
+    pub(super) fn next_turn(
         &mut self,
-        mut search: Box<Search>,
-        occasion: Occasion,
-        result: Result<(), Fault>,
-        context: &mut Context<'_>,
-    ) -> Flow {
-        let verdict = match result {
-            Err(fault) if fault.kind == FaultKind::Inconclusive => Some(Verdict::Undecided),
-            result => search.step(result.map_err(|fault| fault.message)),
-        };
-        let Some(verdict) = verdict else {
-            return Continue(self.probe(search, occasion, context));
-        };
-        Break(match (self.culprits.conclude(*search, verdict), occasion) {
-            (false, Occasion::CheckFailed(fault)) => {
-                Ending::rejected(Step::Check, fault, context.peers)
+        units: &BTreeMap<String, Unit>,
+        manifest: &Manifest,
+    ) -> Option<(Purpose, Members)> {
+        if self.together == Together::NextTurn {
+            self.together = Together::NotDue;
+            let rejected = units.iter().filter(|(_, unit)| unit.is_rejected(manifest));
+            let members = rejected.map(|(name, _)| (name.clone(), Role::Offer));
+            return Some((Purpose::Together, members.collect()));
+        }
+        loop {
+            let mut group = self.groups.pop()?;
+            // A change has settled the others meanwhile.
+            group.retain(|(name, _)| {
+                units
+                    .get(name)
+                    .is_some_and(|unit| unit.is_suspect(manifest))
+            });
+            // A single unit is always tried, so that a failure by chance blames none.
+            self.is_next_bad &= group.len() > 1;
+            if self.is_next_bad {
+                self.groups.push(group.split_off(group.len() / 2));
             }
-            (false, Occasion::ReloadFailed(fault, peers)) => failed_reload(fault, peers),
-            _ => {
-                self.pass.has_searched = true;
-                self.schedule.make_urgent(context.now);
-                Ending::Inconclusive
+            if !group.is_empty() {
+                return Some((Purpose::Half, group.into_iter().collect()));
             }
-        })
+        }
     }
 
-    fn checks_on_reload(&self) -> bool {
-        !self.options.sync_only && self.resource().implied_check_cmd().is_some()
+    /// Whether the unit's rejected inputs are owed an attempt beside the program's new settings.
+    pub(super) fn is_owed(&self, unit: &Unit, manifest: &Manifest) -> bool {
+        self.together == Together::AtRetry && unit.is_rejected(manifest) && !unit.has_crashed()
     }
 
-    fn new_search(&self, is_rejected: bool) -> Option<Box<Search>> {
-        let is_serving = !self.exec.state.is_pending();
-        self.culprits.search(is_rejected, is_serving).map(Box::new)
-    }
-
-    fn probe(
-        &self,
-        search: Box<Search>,
-        occasion: Occasion,
-        context: &mut Context<'_>,
-    ) -> PassStep {
-        let (name, pass) = self.id();
-        context.orders.effects.push(Effect::Probe {
-            name,
-            pass,
-            left_out: Arc::new(search.left_out()),
-        });
-        PassStep::Search(search, occasion)
-    }
-}
-
-fn failed_reload(fault: Fault, peers: Peers) -> Ending {
-    if fault.is_unheard() {
-        Ending::Unheard(fault)
-    } else {
-        Ending::rejected(Step::Reload, fault, peers)
+    /// Adds those units to an ordinary retry.
+    pub(super) fn after_retry(
+        &mut self,
+        mut members: Members,
+        units: &BTreeMap<String, Unit>,
+        manifest: &Manifest,
+    ) -> (Purpose, Members) {
+        let has_offer = members.values().any(|role| *role == Role::Offer);
+        let mut purpose = Purpose::Retry;
+        for (name, _) in units
+            .iter()
+            .filter(|(_, unit)| self.is_owed(unit, manifest))
+        {
+            members.insert(name.clone(), Role::Offer);
+            // Each of them has failed alone already.
+            if !has_offer {
+                purpose = Purpose::Together;
+            }
+        }
+        if self.together == Together::AtRetry {
+            self.together = Together::NotDue;
+        }
+        (purpose, members)
     }
 }

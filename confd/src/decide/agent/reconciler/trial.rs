@@ -1,420 +1,335 @@
-//! Rolls back a change if the `--exec` service exits soon after the pass has ended. No pass waits for that.
-//!
+//! Under `--exec`, a change counts as accepted only when the service has outlived it. No pass waits for that: an exit takes the
+//! acceptance back, and is then a rejection like any other.
 //! ```text
-//!   applied ─ exit ─► previous content ─ exit ─► the last content that outlived its trial ─ exit ─► applied again, later
+//!   applied ─ exit ─► without the newest settings ─ exit ─► without any change ─ exit ─► applied again, later
 //! ```
-//! A service that exits on the old content too has another problem, so the new content does not stay marked bad.
-//! If several files are on trial, all are rolled back at once, and each is later applied again by itself (`exec.rs`).
+//! A service that exits after the rollback too has another problem, so the changes do not stay rejected.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 use std::time::Duration;
 
-use super::accepted::FirstFile;
-use super::candidates::Attempt;
-use super::{Candidate, Context, Ending, PassStep, Peers, Reconciler};
-use crate::decide::agent::{Fault, FaultKind, Step};
-use crate::decide::child::TRIAL;
-use crate::decide::plan::{Generation, Manifest, Record, Rejection, Undoing, Unproven};
+use super::pass::{Purpose, Stage};
+use super::search::Search;
+use super::{Members, Reconciler};
+use crate::decide::agent::exec::Exits;
+use crate::decide::agent::unit::{Change, Failure, Unit};
+use crate::decide::agent::{Context, Fault, Step};
+use crate::decide::child::{RECOVERY_MARGIN, STABLE_AFTER, TRIAL};
+use crate::decide::plan::{Manifest, Record, Unproven};
+use crate::decide::reload::command::only_signals;
 use crate::render::hash::ContentHash;
 
-/// The wait before the new content is applied again. It doubles each time, up to 32 s.
+/// The wait before content that may have ended the service is applied again. It doubles each time.
 const RETRY_MIN: Duration = Duration::from_secs(1);
-const DOUBLINGS_MAX: u32 = 5;
-/// If the service has run on the old content, each attempt may interrupt it. So that wait doubles up to 512 s.
+/// Up to 16 s if the service exits on the old files too.
+const DOUBLINGS_MAX: u32 = 4;
+/// If the service runs on the old files, each attempt may interrupt it. So that wait doubles up to 512 s.
 const DOUBLINGS_AFTER_ROLLBACK_MAX: u32 = 9;
-/// As many as the manifest has generations. The oldest is forgotten.
-const REPLACED_MAX: usize = 10;
+/// How long a rollback waits for a reload. Most take less, and then nothing has to be overtaken.
+const PATIENCE: Duration = Duration::from_secs(1);
 
-/// The last change of a file.
-#[derive(Debug, Clone)]
+#[derive(Debug, Default)]
 pub(super) struct Trial {
-    content: ContentHash,
-    /// When it was applied or rolled back; `None` once exits no longer concern it.
-    since: Option<Duration>,
-    /// The content from before the changes whose trials overlap with this one.
-    proven: Option<ContentHash>,
-    /// The service ran without the file before.
-    is_created: bool,
-    /// The content has the accepted settings, so its second attempt does not concern the current ones.
-    is_followed: bool,
-    /// How often the service has exited on both this and the old content.
-    rounds: u32,
-    /// The contents of the overlapping changes, each with the time for which the service had it.
-    replaced: Vec<(ContentHash, Duration)>,
-    retry: Retry,
+    /// The changes that the service has yet to outlive, the oldest first.
+    changes: Vec<Entry>,
+    /// The units of the last rollback, until the service has outlived that too.
+    undone: BTreeSet<String>,
+    undone_at: Duration,
+    /// How often the service has exited on such content in a row.
+    doublings: u32,
+    /// The earliest time for content that may have ended the service.
+    pub(super) next_attempt: Duration,
+    /// The manifest has an older state.
+    is_unsaved: bool,
+}
+
+/// One change of one file.
+#[derive(Debug)]
+struct Entry {
+    name: String,
+    at: Duration,
+    change: Change,
+    /// The content before it; `None` if the service ran without the file.
+    previous: Option<ContentHash>,
+    purpose: Purpose,
 }
 
 impl Trial {
-    /// False for a file with which the service has first started.
-    fn is_undoable(&self) -> bool {
-        self.proven.is_some() || self.is_created
+    fn expire(&mut self, now: Duration) {
+        let outlived = self
+            .changes
+            .partition_point(|entry| entry.at + TRIAL <= now);
+        self.changes.drain(..outlived);
+        self.is_unsaved |= outlived > 0;
+        if self.undone_at + TRIAL <= now {
+            self.end_rollback();
+        }
     }
 
-    pub(super) fn is_retry_due(&self) -> bool {
-        matches!(self.retry, Retry::Due { .. })
+    /// When an exit no longer concerns the oldest change.
+    fn next_end(&self) -> Option<Duration> {
+        let undone = (!self.undone.is_empty()).then_some(self.undone_at);
+        let first = self.changes.first().map(|entry| entry.at);
+        Some(first.into_iter().chain(undone).min()? + TRIAL)
     }
 
-    /// Counts a round, and returns the wait before the next.
-    fn next_delay(&mut self, doublings_max: u32) -> Duration {
-        self.rounds += 1;
-        RETRY_MIN * (1 << (self.rounds - 1).min(doublings_max))
+    fn is_running(&self, now: Duration) -> bool {
+        let last = self.changes.last().map(|entry| entry.at);
+        let undone = (!self.undone.is_empty()).then_some(self.undone_at);
+        last.max(undone).is_some_and(|at| now < at + TRIAL)
     }
 
-    /// The same trial, for content that is rolled back again now.
-    pub(super) fn resumed(mut self, now: Duration) -> Self {
-        self.since = Some(now);
-        self
+    /// A later exit says nothing about the last rollback.
+    pub(super) fn end_rollback(&mut self) {
+        self.is_unsaved |= !mem::take(&mut self.undone).is_empty();
     }
-}
 
-/// The second attempt of content that was rolled back together with other files.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Retry {
-    No,
-    Due {
-        applied_at: Duration,
-    },
-    Running,
-    /// The service has outlived it for a while, so any other change is a likelier cause of an exit.
-    Survived,
+    pub(super) fn forget(&mut self, name: &str) {
+        self.changes.retain(|entry| entry.name != name);
+        self.undone.remove(name);
+        self.is_unsaved = true;
+    }
+
+    /// Takes out the likeliest causes of an exit: changes of inputs before those of instances, whose copies have dead addresses. The
+    /// first exit spares those that the service has survived for longer than it has just taken to fail.
+    fn take_suspects(&mut self, now: Duration, is_first: bool) -> Vec<Entry> {
+        let likeliest = self.changes.iter().map(|entry| entry.change).max();
+        let is_likely = |entry: &Entry| Some(entry.change) == likeliest;
+        let likely = self.changes.iter().filter(|entry| is_likely(entry));
+        let mut times = likely.map(|entry| entry.at).rev();
+        let mut from = times.next().unwrap_or(now);
+        let delay = now.saturating_sub(from);
+        for earlier in times {
+            if is_first && from.saturating_sub(earlier) > delay {
+                break;
+            }
+            from = earlier;
+        }
+        let mut names = BTreeSet::new();
+        self.is_unsaved = true;
+        let suspects = self.changes.extract_if(.., |entry| {
+            if entry.at >= from && is_likely(entry) {
+                names.insert(entry.name.clone());
+            }
+            names.contains(&entry.name)
+        });
+        suspects.collect()
+    }
 }
 
 impl Reconciler {
-    /// Call this before the manifest confirms the content.
-    pub(super) fn begin_trial(&mut self, now: Duration, content: ContentHash, manifest: &Manifest) {
-        if !self.exec.state.is_enabled() || self.running(manifest) == Some(content) {
-            return;
-        }
-        let previous = manifest.last_good(&self.resource().dest, content);
-        let is_overlapping = self.is_on_trial(now);
-        let before = self.trial.take();
-        let overlapping = before.as_ref().filter(|_| is_overlapping);
-        let (proven, is_created) = match overlapping.filter(|trial| trial.is_undoable()) {
-            Some(trial) => (trial.proven, trial.is_created),
-            None => (
-                previous.map(|good| good.hash),
-                self.history.first_file != FirstFile::No && !self.exec.read_at_start,
-            ),
-        };
-        let mut replaced = Vec::new();
-        if let Some(trial) = overlapping {
-            let lasted = now.saturating_sub(trial.since.unwrap_or(now));
-            replaced.push((trial.content, lasted));
-            replaced.extend(trial.replaced.iter().take(REPLACED_MAX - 1));
-        }
-        let repeated = before.filter(|trial| trial.content == content);
-        let is_unproven = self.resource().rollback && proven != Some(content);
-        self.trial = is_unproven.then_some(Trial {
-            content,
-            since: Some(now),
-            proven,
-            is_created,
-            is_followed: false,
-            rounds: repeated.as_ref().map_or(0, |trial| trial.rounds),
-            replaced,
-            retry: repeated.map_or(Retry::No, |trial| trial.retry),
+    /// Puts the changes of these members on trial.
+    pub(super) fn begin_trial(
+        &mut self,
+        now: Duration,
+        is_selected: impl Fn(&Unit) -> bool,
+        manifest: &Manifest,
+    ) {
+        self.trial.expire(now);
+        let members = self.members();
+        let members = members.filter(|(_, unit)| unit.exec.state.is_enabled() && is_selected(unit));
+        let entries = members.filter_map(|(name, unit)| {
+            let record = manifest.record(&unit.resource().dest);
+            Some(Entry {
+                name: name.clone(),
+                at: now,
+                change: unit.change(true, manifest)?,
+                previous: record.and_then(Record::proven).map(|good| good.hash),
+                purpose: self.pass.purpose,
+            })
         });
+        let entries: Vec<Entry> = entries.collect();
+        if self.pass.failure.is_none() && entries.iter().any(|entry| entry.change == Change::Inputs)
+        {
+            self.trial.end_rollback();
+        }
+        self.trial.is_unsaved |= !entries.is_empty();
+        self.trial.changes.extend(entries);
     }
 
-    /// Records the running trial and rollback, so that they outlast this process. Returns whether the manifest changed.
-    pub(in crate::decide::agent) fn record_trial(
-        &self,
+    /// The service is down because of its files. Returns false if the rollback has to wait, or there is nothing to undo yet.
+    pub(crate) fn on_exit(
+        &mut self,
+        fault: Fault,
+        exits: &Exits,
+        context: &mut Context<'_>,
+    ) -> bool {
+        let is_on_trial = self.trial.is_running(context.now);
+        match self.pass.stage {
+            Stage::Idle if is_on_trial => {
+                self.begin_pass(Purpose::Change, &Members::new(), context);
+                let step = Step::Reload;
+                self.undo_after_exit(&Failure { step, fault }, context);
+                self.pass.stage = Stage::Replace;
+            }
+            Stage::Prepare if is_on_trial => {
+                self.pass.stage = Stage::Cancelled;
+                self.drive_members(context, Unit::cancel);
+                self.advance(context);
+                return !self.is_busy() && self.on_exit(fault, exits, context);
+            }
+            _ if (self.overdue_at(exits, context.manifest)).is_some_and(|at| at <= context.now) => {
+                self.on_reloaded(&Err(fault), context);
+                self.pass.has_abandoned_reload = true;
+                self.end_attempt(context);
+            }
+            // Such a pass is about to start the service again.
+            _ => return false,
+        }
+        self.advance(context);
+        true
+    }
+
+    /// When a rollback stops waiting for the running reload. The service must have started and failed during that reload, because
+    /// its first exit may be how it is reloaded. A `reload_cmd` that may do more than signal and wait is never overtaken: it may be
+    /// preparing the service's start, as with a migration, and then needs the new file in place and must not run twice.
+    pub(crate) fn overdue_at(&self, exits: &Exits, manifest: &Manifest) -> Option<Duration> {
+        let Stage::Reload { running, .. } = &self.pass.stage else {
+            return None;
+        };
+        let since = self.pass.reloaded_at;
+        let mut units = running.iter().filter_map(|name| self.units.get(name));
+        let resource = units.find(|unit| unit.change(true, manifest).is_some())?;
+        let resource = resource.resource();
+        // A service that was stopped may need several attempts to start, until its port or lock is free.
+        let may_overtake = resource.reload.is_some()
+            || (exits.are_crashes_since(since)
+                && resource.reload_cmd.as_deref().is_some_and(only_signals));
+        let is_overdue = may_overtake && exits.failed_start >= Some(since);
+        (is_overdue && self.pass.failure.is_none()).then_some(since + PATIENCE)
+    }
+
+    /// Rolls the suspects of an exit back, all at once, because each would cost a failed start. Returns whether there are any.
+    pub(super) fn undo_after_exit(&mut self, failure: &Failure, context: &mut Context<'_>) -> bool {
+        let now = context.now;
+        self.begin_trial(self.pass.reloaded_at, |_| true, context.manifest);
+        self.trial.expire(now);
+        let is_first = self.trial.undone.is_empty();
+        for name in &self.trial.undone {
+            if let Some(unit) = self.units.get_mut(name) {
+                unit.exited_again(&failure.fault, context);
+            }
+        }
+        if !is_first {
+            self.search = Search::default();
+        }
+        let mut oldest = None;
+        while oldest.is_none() && !self.trial.changes.is_empty() {
+            let suspects = self.trial.take_suspects(now, is_first);
+            let mut targets = BTreeMap::new();
+            for entry in &suspects {
+                targets.entry(&entry.name).or_insert(entry.previous);
+                self.pass.purpose = entry.purpose;
+            }
+            for (name, target) in targets {
+                self.drive(name, context, |unit, context| {
+                    unit.rewind(target, context.manifest);
+                });
+            }
+            if self.step_back(failure, context) {
+                oldest = suspects.first().map(|entry| entry.at);
+            }
+        }
+        let trial = &mut self.trial;
+        // The turns of a search must not delay the retry of an instance.
+        let is_repeated =
+            self.pass.purpose == Purpose::Retry && now < trial.next_attempt + 2 * TRIAL;
+        trial.doublings = match oldest {
+            Some(_) if !is_repeated => 0,
+            Some(_) => (trial.doublings + u32::from(is_first)).min(DOUBLINGS_AFTER_ROLLBACK_MAX),
+            None => trial.doublings.min(DOUBLINGS_MAX),
+        };
+        trial.next_attempt = now + RETRY_MIN * (1 << trial.doublings);
+        context.orders.must_save = true;
+        let Some(oldest) = oldest else {
+            trial.end_rollback();
+            return false;
+        };
+        // A trial does not end while the service keeps failing.
+        trial.changes.iter_mut().for_each(|entry| entry.at = now);
+        let undone = self.members().filter(|(_, unit)| unit.undone().is_some());
+        let undone: Vec<String> = undone.map(|(name, _)| name.clone()).collect();
+        self.trial.undone.extend(undone);
+        self.trial.undone_at = now;
+        self.blame(is_first, context.manifest);
+        self.search.pause = (now.saturating_sub(oldest) * 2 + RECOVERY_MARGIN).min(TRIAL);
+        true
+    }
+
+    /// Whether a service that has failed on its files should wait for their rollback. This holds from the change on, because a slow
+    /// disk can keep the agent from seeing the exit.
+    pub(crate) fn holds_restart(&self, now: Duration, has_seen_exit: bool) -> bool {
+        match self.pass.stage {
+            Stage::Cancelled => true,
+            Stage::Replace if self.pass.failure.is_some() => true,
+            Stage::Idle | Stage::Prepare => !has_seen_exit && self.trial.is_running(now),
+            Stage::Replace | Stage::Reload { .. } | Stage::Verify => !has_seen_exit,
+        }
+    }
+
+    /// Records the changes that are on trial, so that a restart does not make them good. Returns when the next trial ends.
+    pub(crate) fn record_trial(
+        &mut self,
         now: Duration,
         manifest: &mut Manifest,
-    ) -> bool {
-        let running = self.trial.as_ref().filter(|_| self.is_on_trial(now));
-        let undoable = running.filter(|trial| trial.is_undoable());
-        let unproven = undoable.map(|trial| Unproven {
-            content: trial.content,
-            proven: trial.proven,
-            retry: matches!(trial.retry, Retry::Due { .. }),
-        });
-        let dest = &self.resource().dest;
-        let is_undoing = self.undoing(manifest).is_some_and(|mut undoing| {
-            undoing.retry |=
-                unproven.is_some_and(|one| one.retry && one.content == undoing.content);
-            manifest.set_undoing(dest, undoing)
-        });
-        manifest.set_unproven(dest, unproven) || is_undoing
-    }
-
-    /// The running rollback, if an exit has caused it.
-    fn undoing(&self, manifest: &Manifest) -> Option<Undoing> {
-        let (first, failure) = self.pass.rejection().filter(|_| self.is_restoring())?;
-        (failure.fault.kind == FaultKind::Exit).then_some(Undoing {
-            content: first.content?,
-            version: self.versions.active.version,
-            target: match self.trying()? {
-                (Candidate::AcceptedFile(good), _) => Some(good.hash),
-                (candidate, _) => self.inputs_of(candidate).and_then(|inputs| {
-                    let mut targets = self.record(manifest)?.good.iter();
-                    Some(targets.rfind(|good| good.basis == Some(inputs.basis))?.hash)
-                }),
-            },
-            retry: failure.peers != Peers::Uninvolved && !self.pass.is_isolated,
-        })
-    }
-
-    /// The wait before content is offered again that differs from the restored one only in its instances.
-    pub(super) fn delay_after_exit(&mut self) -> Option<Duration> {
-        Some(
-            self.trial
-                .as_mut()?
-                .next_delay(DOUBLINGS_AFTER_ROLLBACK_MAX),
-        )
-    }
-
-    /// Repeats a trial that the previous process did not finish. Call this when the service has started.
-    pub(super) fn resume_trial(&mut self, now: Duration, manifest: &Manifest) {
-        if self.trial.is_some() || !self.exec.state.is_enabled() || !self.resource().rollback {
-            return;
-        }
-        let record = manifest.record(&self.resource().dest);
-        let unproven = record.and_then(|record| record.unproven);
-        self.trial = unproven.map(|unproven| Trial {
-            content: unproven.content,
-            since: Some(now),
-            proven: unproven.proven,
-            is_created: unproven.proven.is_none(),
-            is_followed: false,
-            rounds: 0,
-            replaced: Vec::new(),
-            retry: match unproven.retry {
-                true => Retry::Due { applied_at: now },
-                false => Retry::No,
-            },
-        });
-    }
-
-    /// When the file last changed, if an exit now may be due to that.
-    pub(in crate::decide::agent) fn trial_since(&self, now: Duration) -> Option<Duration> {
-        let since = self.trial.as_ref()?.since;
-        since.filter(|since| now < *since + TRIAL)
-    }
-
-    /// Whether the service has yet to outlive the last change. A trial does not end while the service keeps failing.
-    pub(super) fn is_on_trial(&self, now: Duration) -> bool {
-        let since = self.trial.as_ref().map(|trial| trial.since);
-        since.is_some_and(|since| since.is_none_or(|since| now < since + TRIAL))
-    }
-
-    /// Call this when the service runs again. Exits that have not concerned this file's trial end it.
-    pub(in crate::decide::agent) fn service_recovered(&mut self) {
-        self.trial.take_if(|trial| {
-            trial.since.is_none() && matches!(trial.retry, Retry::No | Retry::Survived)
-        });
-    }
-
-    /// Whether the file is on trial, and its change can still be undone.
-    pub(in crate::decide::agent) fn is_suspect(&self, now: Duration, manifest: &Manifest) -> bool {
-        let is_applied = |trial: &Trial| {
-            trial.is_undoable() && !manifest.is_bad(&self.resource().dest, trial.content)
-        };
-        self.trial_since(now).is_some() && self.trial.as_ref().is_some_and(is_applied)
-    }
-
-    /// Whether the content on trial differs from the proven one by more than known instances.
-    pub(in crate::decide::agent) fn has_settings_on_trial(&self, manifest: &Manifest) -> bool {
-        let Some((trial, record)) = self.trial.as_ref().zip(self.record(manifest)) else {
-            return false;
-        };
-        if trial.retry == Retry::Survived {
-            return false;
-        }
-        let inputs = |content| self.history.find(record.basis_of(content));
-        let (Some(new), Some(proven)) = (inputs(trial.content), trial.proven.and_then(inputs))
-        else {
-            return true;
-        };
-        let tried = (new.version.version, &new.keys);
-        new.basis == trial.content && !self.suspects(Some(proven), tried).is_empty()
-    }
-
-    /// Whether the instances themselves wait for their second attempt.
-    pub(super) fn withholds_instances(&self, manifest: &Manifest) -> bool {
-        self.awaits_retry(manifest).is_some()
-            && self.trial.as_ref().is_some_and(|trial| trial.is_followed)
-    }
-
-    /// Whether a pass is putting the old content back, and has not asked for a reload yet.
-    pub(in crate::decide::agent) fn is_restoring(&self) -> bool {
-        self.trying().is_some_and(|(candidate, step)| {
-            (!candidate.is_rendered() || self.pass.follows_exit())
-                && !matches!(step, PassStep::Reload(_) | PassStep::Verify)
-        })
-    }
-
-    /// Handles an exit during the trial, as a late rejection. Starts a pass that undoes the change, if that is possible.
-    /// With `is_shared`, another file may be the cause.
-    pub(in crate::decide::agent) fn fail_trial(
-        &mut self,
-        number: u64,
-        (mut fault, is_shared): (Fault, bool),
-        context: &mut Context<'_>,
-    ) -> Option<()> {
-        let (now, manifest) = (context.now, &mut *context.manifest);
-        let since = self.trial.as_mut()?.since.take()?;
-        let mut trial = self.trial.clone()?;
-        let dest = self.resource().dest.clone();
-        let good = if manifest.is_bad(&dest, trial.content) {
-            let good = self.proven_generation(&trial, manifest);
-            let may_remove =
-                trial.is_created && trial.proven.is_none() && self.applied(manifest).is_some();
-            if good.is_none() && !may_remove {
-                self.forget_failure(manifest);
-                self.retry_trial(now, fault);
-                return None;
-            }
-            good
-        } else {
-            let good = self.outlasting_generation(&trial, now.saturating_sub(since), manifest);
-            let is_running = self.running(manifest) == Some(trial.content)
-                || self.reloading() == Some(trial.content);
-            trial.retry = match is_shared && trial.retry != Retry::Running {
-                true => Retry::Due { applied_at: since },
-                false => Retry::No,
-            };
-            (is_running && (good.is_some() || trial.is_created)).then_some(good)?
-        };
-        if trial.retry != Retry::No {
-            fault = fault.with_hint("several files had changed, so each is tried again by itself");
-        }
-        let content = trial.content;
-        let basis = manifest
-            .record(&dest)
-            .and_then(|record| record.basis_of(content));
-        trial.is_followed |= basis.is_some_and(|basis| basis != content);
-        let was_followed = trial.is_followed;
-        trial.since = Some(now);
-        self.trial = Some(trial);
-        self.abandon_step();
-        self.pass = self.pass.next(number, now);
-        "the service exited".clone_into(&mut self.status.trigger);
-        manifest.mark_unconfirmed(&dest);
-        let inputs = self.history.find(basis);
-        let base = good.and_then(|good| self.history.find(good.basis));
-        let tried = inputs.map_or(self.tried(), |inputs| {
-            (inputs.version.version, &inputs.keys)
-        });
-        (self.pass.suspects, self.pass.base) = (self.suspects(base, tried), base.cloned());
-        // The service may have rejected later inputs already.
-        if let Some(Rejection::Proven(later) | Rejection::Unproven(later)) =
-            self.rejection(manifest)
-        {
-            self.pass.suspects.extend(later);
-        }
-        self.pass.attempts.push(Attempt {
-            candidate: if was_followed {
-                Candidate::Followed
-            } else {
-                Candidate::Current
-            },
-            content: Some(content),
-            ending: Ending::rejected(Step::Reload, fault, Peers::Uninvolved),
-        });
-        let candidate = good.map_or(Candidate::NoFile(content), Candidate::AcceptedFile);
-        self.try_candidate(candidate, context);
-        Some(())
-    }
-
-    /// The newest content that the service had for longer than it has just taken to exit.
-    fn outlasting_generation(
-        &self,
-        trial: &Trial,
-        delay: Duration,
-        manifest: &Manifest,
-    ) -> Option<Generation> {
-        let dest = &self.resource().dest;
-        let has_outlasted = |good: &&Generation| {
-            let own = trial.replaced.iter().filter(|(hash, _)| *hash == good.hash);
-            let longest = own.map(|(_, lasted)| *lasted).max();
-            good.hash != trial.content
-                && (trial.proven == Some(good.hash) || longest.is_none_or(|time| time > delay))
-        };
-        let found = manifest.record(dest)?.good.iter().rev().find(has_outlasted);
-        found
-            .copied()
-            .or_else(|| manifest.last_good(dest, trial.content))
-    }
-
-    /// When the content that waits for its second attempt was first applied.
-    pub(in crate::decide::agent) fn awaits_retry(&self, manifest: &Manifest) -> Option<Duration> {
-        let trial = self.trial.as_ref()?;
-        match trial.retry {
-            Retry::Due { applied_at }
-                if self.record(manifest).is_some_and(Record::has_rejection) =>
-            {
-                Some(applied_at)
-            }
-            _ => None,
-        }
-    }
-
-    pub(in crate::decide::agent) fn is_in_second_attempt(&self) -> bool {
-        (self.trial.as_ref()).is_some_and(|trial| trial.retry == Retry::Running)
-    }
-
-    /// Makes a second attempt that has begun before this time count as a first one.
-    pub(in crate::decide::agent) fn void_second_attempt(&mut self, before: Duration) {
-        if let Some(trial) = &mut self.trial
-            && trial.retry == Retry::Running
-            && trial.since.is_some_and(|since| since < before)
-        {
-            trial.retry = Retry::No;
-        }
-    }
-
-    pub(in crate::decide::agent) fn start_retry(&mut self, now: Duration, manifest: &mut Manifest) {
-        if self.withholds_instances(manifest) {
-            manifest.clear_bad(&self.resource().dest);
-        } else {
-            self.forget_failure(manifest);
-        }
-        if let Some(trial) = &mut self.trial {
-            (trial.retry, trial.since) = (Retry::Running, None);
-            self.schedule.retry_at = Some(now);
-        }
-    }
-
-    /// Whether this content was rolled back when it had the accepted settings, so that only its instances were new.
-    pub(super) fn has_exited_on_followed(&self, content: ContentHash) -> bool {
-        (self.trial.as_ref()).is_some_and(|trial| trial.is_followed && trial.content == content)
-    }
-
-    /// Ends a second attempt that the service has survived for `pause`. Otherwise returns when that will be.
-    pub(in crate::decide::agent) fn end_retry(
-        &mut self,
-        now: Duration,
-        pause: Duration,
     ) -> Option<Duration> {
-        let trial = self
-            .trial
-            .as_mut()
-            .filter(|trial| trial.retry == Retry::Running)?;
-        let end = trial
-            .since
-            .map(|since| since + pause)
-            .filter(|end| *end > now);
-        if end.is_none() {
-            trial.retry = Retry::Survived;
+        self.trial.expire(now);
+        if mem::take(&mut self.trial.is_unsaved) {
+            let changes = self.trial.changes.iter().rev();
+            let targets: BTreeMap<_, _> =
+                changes.map(|entry| (&entry.name, entry.previous)).collect();
+            for (name, unit) in &mut self.units {
+                let dest = unit.resource().dest.clone();
+                let record = manifest.record(&dest);
+                let (applied, bad) = record
+                    .map(|record| (record.applied, record.bad))
+                    .unwrap_or_default();
+                let contents = match targets.get(name) {
+                    Some(previous) => applied.map(|content| (content, *previous)),
+                    None => bad
+                        .filter(|_| self.trial.undone.contains(name))
+                        .map(|bad| (bad, applied)),
+                };
+                let unproven = contents.map(|(content, proven)| Unproven {
+                    content,
+                    proven,
+                    retry: false,
+                });
+                if manifest.set_unproven(&dest, unproven) && unproven.is_none() && !unit.is_busy() {
+                    unit.retain_inputs(false, manifest);
+                }
+            }
         }
-        end
+        self.trial.next_end()
     }
 
-    /// The proven content, unless the service runs on it already.
-    fn proven_generation(&self, trial: &Trial, manifest: &Manifest) -> Option<Generation> {
-        let record = manifest.record(&self.resource().dest)?;
-        let proven = trial
-            .proven
-            .filter(|proven| Some(*proven) != record.reloaded)?;
-        record.good.iter().find(|good| good.hash == proven).copied()
-    }
-
-    fn retry_trial(&mut self, now: Duration, mut fault: Fault) {
-        let Some(trial) = &mut self.trial else { return };
-        self.schedule.retry_at = Some(now + trial.next_delay(DOUBLINGS_MAX));
-        trial.retry = Retry::No;
-
-        fault.message += ", also with the old content";
-        self.status.mark_stale(now, Step::Reload, fault);
+    /// The service has started. The trials that the previous process did not finish begin again.
+    pub(crate) fn service_started(&mut self, now: Duration, manifest: &Manifest) {
+        for (name, unit) in &mut self.units {
+            unit.service_started(now, manifest);
+            let Some(record) = manifest.record(&unit.resource().dest) else {
+                continue;
+            };
+            match record.unproven.filter(|_| unit.resource().rollback) {
+                Some(unproven) if record.bad == Some(unproven.content) => {
+                    self.trial.undone.insert(name.clone());
+                }
+                Some(unproven) => self.trial.changes.push(Entry {
+                    name: name.clone(),
+                    at: now,
+                    change: unit.change_since(unproven.proven, manifest),
+                    previous: unproven.proven,
+                    purpose: Purpose::Change,
+                }),
+                None => {}
+            }
+            if unit.is_suspect(manifest) {
+                // Only the previous process knew how long the service took to exit.
+                self.trial.next_attempt = now + STABLE_AFTER;
+                self.retry_at = Some(now);
+            }
+        }
+        self.trial.undone_at = now;
     }
 }

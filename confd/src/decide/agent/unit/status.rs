@@ -5,21 +5,20 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::candidates::{Attempt, Pass};
-use super::{Candidate, Ending, PassStep, Reconciler, State};
+use super::placement::is_fine;
+use super::{Ending, Failure, Progress, Retry, Setback, Unit};
+use crate::decide::agent::Fault;
 use crate::decide::agent::report::{Counts, Phase, Relaying, Report, Routing, Step};
-use crate::decide::agent::{Absence, Fault};
 use crate::decide::bundle;
 use crate::decide::culprits::{describe, wider_reason};
 use crate::decide::held_back::SERVICES_ROOT;
 use crate::decide::listing::{File, Files, Reload, WAITING_MAX};
-use crate::decide::plan::Manifest;
+use crate::decide::plan::{Failures, Manifest};
 use crate::decide::proxy::configured_by;
 use crate::render::additions::{SUSPECT, suspect};
 use crate::render::hash::ContentHash;
 use crate::render::instances::InstancesRead;
 use crate::render::reads::ReadSet;
-use crate::render::relayed::Way;
 
 /// 5 s: 10,000 routes take about one.
 const LONG_RENDER: Duration = Duration::from_secs(5);
@@ -27,20 +26,23 @@ const NOTE: &str =
     "the file keeps its last accepted template and settings, and its instances are current";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::decide::agent) enum Outcome {
+pub(crate) enum Outcome {
     Succeeded,
     Failed,
 }
 
 #[derive(Debug, Default)]
-pub(in crate::decide::agent) struct Status {
+pub(crate) struct Status {
     /// Why the last pass ran.
     pub(super) trigger: String,
     pub(super) outcome: Option<Outcome>,
     /// Time and revision of the last successful pass.
     pub(super) last_success: Option<(Duration, i64)>,
-    pub(super) succeeded_pass: u64,
-    failed_pass: u64,
+    /// The last pass that has tried the current inputs, or left them out, to its end.
+    pub(super) ended_pass: u64,
+    /// The last pass has left its render to the next one.
+    pub(super) is_postponed: bool,
+    pub(super) failures: Failures,
     /// The last render missed a key, and `missing_keys: keep` left the file as it was.
     pub(super) is_kept: bool,
     /// The latest failure, and the time of the first failure in the series.
@@ -49,21 +51,30 @@ pub(in crate::decide::agent) struct Status {
     has_current_instances: bool,
     /// The log has said so.
     has_logged_instances: bool,
-    /// Why a later candidate has failed too.
-    later_fault: Option<(Candidate, Fault)>,
-    /// The check or reload fails although neither the template nor a setting has changed.
-    pub(super) fails_on_instances: bool,
+    /// Why the accepted inputs have failed too.
+    pub(super) later_fault: Option<Failure>,
     pub(super) notes: Vec<String>,
     pub(super) would_change: bool,
     /// See [`Files`].
     rendered: Option<Arc<File>>,
     running: Option<Arc<File>>,
-    pub(in crate::decide::agent) counts: Counts,
-    pub(in crate::decide::agent) reload_started: Duration,
+    pub(crate) counts: Counts,
 }
 
 impl Status {
-    pub(in crate::decide::agent) fn has_file(&self) -> bool {
+    /// `failures` continues the backoff from before a restart.
+    pub(super) fn new(failures: Failures) -> Self {
+        Self {
+            failures,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn failures(&self) -> u32 {
+        self.failures.failed
+    }
+
+    pub(crate) fn has_file(&self) -> bool {
         !self.is_kept
             && !matches!(
                 self.stale,
@@ -76,16 +87,14 @@ impl Status {
         Some(String::from_utf8_lossy(&self.rendered.as_ref()?.text))
     }
 
-    pub(super) fn count_success(&mut self, now: Duration, pass: &Pass) {
+    pub(super) fn count_success(&mut self, now: Duration, revision: i64) {
         self.outcome = Some(Outcome::Succeeded);
-        self.last_success = Some((now, pass.keys.revision()));
-        self.succeeded_pass = pass.number;
+        self.last_success = Some((now, revision));
     }
 
-    /// Counts each pass once.
-    pub(super) fn count_failure(&mut self, pass: u64) {
+    pub(super) fn count_failure(&mut self) {
         self.outcome = Some(Outcome::Failed);
-        self.counts.failed += u64::from(std::mem::replace(&mut self.failed_pass, pass) != pass);
+        self.counts.failed += 1;
     }
 
     pub(super) fn mark_stale(&mut self, now: Duration, step: Step, fault: Fault) {
@@ -94,7 +103,7 @@ impl Status {
     }
 }
 
-impl Reconciler {
+impl Unit {
     /// Keeps the render if it has read records.
     pub(super) fn record_file(
         &mut self,
@@ -114,34 +123,41 @@ impl Reconciler {
         });
     }
 
-    /// Notes what the pass that ends with this attempt has left in place.
-    pub(super) fn note_attempts(&mut self, last: &Attempt) {
-        let is_followed = self.pass.followed().is_some();
-        if !is_followed && matches!(last.ending, Ending::Inconclusive) {
-            return;
-        }
-        self.followed.take_if(|_| !is_followed);
-        let status = &mut self.status;
-        let fault_of = |attempt: &Attempt| match &attempt.ending {
-            Ending::Rejected(failure) => Some((attempt.candidate, failure.fault.clone())),
-            Ending::Unheard(fault) if fault.absence() != Some(Absence::Accepted) => {
-                Some((attempt.candidate, fault.clone()))
-            }
-            _ => None,
+    /// Notes what the pass has left in place.
+    pub(super) fn note_result(&mut self, ending: &Ending) {
+        let (content, is_current) = (
+            self.file.as_ref().map(|file| file.content),
+            self.has_current(),
+        );
+        let (is_placed, is_loaded) = match ending {
+            Ending::Postponed => return,
+            Ending::Accepted | Ending::Pending => (true, true),
+            Ending::Failed(failure) => (failure.fault.is_unheard(), is_fine(failure)),
+            Ending::Searched | Ending::Unchanged => (true, false),
         };
-        let later = self.pass.attempts.iter();
-        let mut later = later.filter(|attempt| !attempt.candidate.has_current_settings());
-        status.later_fault = later.find_map(fault_of);
-        status.has_current_instances = last.ending.is_placed()
+        let status = &mut self.status;
+        status.has_current_instances = is_placed
             && (self.followed.as_ref()).is_some_and(|followed| {
-                followed.lists_instances && followed.content == last.content
+                followed.lists_instances
+                    && followed.content.is_some()
+                    && followed.content == content
             });
-        let is_current = last.candidate.has_current_settings() && last.ending.is_placed();
         status.has_logged_instances &= !is_current;
-        let is_rendered = status.rendered.as_ref().map(|file| file.hash) == last.content;
-        if last.ending.is_placed() && fault_of(last).is_none() && (is_current || is_rendered) {
+        let rendered = status.rendered.as_ref().map(|file| file.hash);
+        if is_loaded && (rendered == content || (is_current && rendered.is_none())) {
             status.running.clone_from(&status.rendered);
         }
+    }
+
+    /// Why the file that lacks the current inputs has failed too, and whether it is a render of the accepted ones.
+    fn later_fault(&self) -> Option<(&Fault, bool)> {
+        let file = self.file.as_ref().filter(|_| self.setback.is_some());
+        let placed = file.and_then(|file| {
+            let failure = file.failure.as_ref().filter(|failure| !is_fine(failure))?;
+            Some((&failure.fault, file.candidate.is_rendered()))
+        });
+        let followed = self.status.later_fault.as_ref();
+        followed.map(|failure| (&failure.fault, true)).or(placed)
     }
 
     /// The reads of the render that the file has, or is about to get.
@@ -161,13 +177,13 @@ impl Reconciler {
     }
 
     fn following_note(&self) -> Option<String> {
-        match &self.status.later_fault {
+        match self.later_fault() {
             _ if self.shows_following() => Some(NOTE.to_owned()),
-            Some((Candidate::Followed, fault)) => Some(format!(
+            Some((fault, true)) => Some(format!(
                 "the last accepted template and settings fail with the current instances too: {}",
                 fault.message
             )),
-            Some((_, fault)) => Some(format!(
+            Some((fault, false)) => Some(format!(
                 "the last accepted file fails too: {}",
                 fault.message
             )),
@@ -184,7 +200,7 @@ impl Reconciler {
         let followed = self.followed.as_ref().filter(|_| self.shows_following());
         followed
             .and_then(|followed| followed.waiting.note(error))
-            .or_else(|| self.hold.note())
+            .or_else(|| self.held.note())
     }
 
     fn files(&self, manifest: &Manifest) -> Option<Files> {
@@ -204,8 +220,8 @@ impl Reconciler {
         };
         let followed = self.followed.iter();
         let waiting = followed.flat_map(|followed| followed.waiting.instances());
-        let waiting = waiting.chain(self.hold.instances());
-        let mut waiting_drained = self.hold.drained.clone();
+        let waiting = waiting.chain(self.held.instances());
+        let mut waiting_drained = self.held.drained.clone();
         if let Some(followed) = self
             .followed
             .as_ref()
@@ -213,7 +229,7 @@ impl Reconciler {
         {
             waiting_drained.extend(followed.drained.iter().cloned());
         }
-        let later_fault = status.later_fault.as_ref().map(|(_, fault)| fault);
+        let later_fault = self.later_fault().map(|(fault, _)| fault);
         Some(Files {
             rendered: status.rendered.clone(),
             running: status.running.clone().filter(is_loaded),
@@ -237,87 +253,63 @@ impl Reconciler {
         })
     }
 
-    /// Writes the failure count to the manifest once the pass has ended. Returns whether the manifest changed.
-    pub(in crate::decide::agent) fn record_failures(&self, manifest: &mut Manifest) -> bool {
-        !self.is_busy()
-            && !self.options.noop
-            && manifest.set_failures(&self.resource().dest, self.schedule.failures())
-    }
-
     /// The warnings that have not been logged yet.
-    pub(in crate::decide::agent) fn take_news(&mut self) -> Vec<String> {
+    pub(super) fn take_news(&mut self) -> Vec<String> {
         let routes = self.culprits.take_news().into_iter();
         let is_news = self.shows_following() && !self.status.has_logged_instances;
         self.status.has_logged_instances |= is_news;
         let following = is_news.then(|| {
             format!("{NOTE}; new settings, services, routes, tags and metadata wait until the error is fixed")
         });
-        let waiting = [following, self.hold.take_news()];
+        let waiting = [following, self.held.take_news()];
         routes.chain(waiting.into_iter().flatten()).collect()
     }
 
     /// Whether the service runs on the last render, which may have the accepted inputs.
-    pub(in crate::decide::agent) fn runs_last_render(&self) -> bool {
+    pub(crate) fn runs_last_render(&self) -> bool {
         let status = &self.status;
         self.is_applied()
-            || (!self.is_busy() && status.has_current_instances && status.later_fault.is_none())
+            || (!self.is_busy() && status.has_current_instances && self.later_fault().is_none())
     }
 
     /// Whether the service runs on the last render of the current inputs.
-    pub(in crate::decide::agent) fn is_applied(&self) -> bool {
-        !self.is_busy()
-            && !self.pass.has_searched
-            && !self.pass.is_postponed()
-            && self.status.stale.is_none()
+    pub(crate) fn is_applied(&self) -> bool {
+        !self.is_busy() && !self.status.is_postponed && self.status.stale.is_none()
     }
 
     /// The result of the passes after number `pass`; `None` until one has ended.
-    pub(in crate::decide::agent) fn result_after(&self, pass: u64) -> Option<Result<(), &Fault>> {
-        let has_succeeded = self.status.succeeded_pass > pass;
-        match &self.status.stale {
-            Some((_, fault, _)) => {
-                let has_ended = self.pass.number > pass && !self.is_busy();
-                (has_succeeded || has_ended).then_some(Err(fault))
-            }
-            None => has_succeeded.then_some(Ok(())),
-        }
+    pub(crate) fn result_after(&self, pass: u64) -> Option<Result<(), &Fault>> {
+        let fault = self.status.stale.as_ref().map(|(_, fault, _)| fault);
+        let has_ended = self.status.ended_pass > pass && !self.exec.state.is_pending();
+        has_ended.then(|| fault.map_or(Ok(()), Err))
     }
 
     /// When the running render has taken so long that the file no longer counts as current.
-    pub(in crate::decide::agent) fn long_render_at(&self) -> Option<Duration> {
-        match &self.state {
-            State::Trying {
-                step: PassStep::Render { .. },
-                since,
-                ..
-            } if self.status.stale.is_none() && !self.options.once => Some(*since + LONG_RENDER),
-            _ => None,
-        }
+    pub(crate) fn long_render_at(&self) -> Option<Duration> {
+        let Progress::Rendering { since, .. } = self.part.progress else {
+            return None;
+        };
+        let is_current = self.status.stale.is_none() && !self.options.once;
+        since
+            .filter(|_| is_current)
+            .map(|since| since + LONG_RENDER)
     }
 
-    /// Schedules a pass if the resource may use the relay.
-    pub(in crate::decide::agent) fn on_relay_changed(&mut self, now: Duration) {
-        if self.resource().reach != Way::Direct {
-            self.schedule.debounce(now);
-        }
-    }
-
-    pub(in crate::decide::agent) fn report(
-        &self,
-        now: Duration,
-        newest: Option<i64>,
-        manifest: &Manifest,
-    ) -> Report {
+    pub(crate) fn report(&self, now: Duration, newest: Option<i64>, manifest: &Manifest) -> Report {
         let (schedule, status) = (&self.schedule, &self.status);
         let record = manifest.record(&self.resource().dest);
+        let is_retried = self.is_unproven(manifest)
+            || matches!(self.setback, None | Some(Setback::Failed(_, Retry::Later)));
         let rolled_back =
-            record.is_some_and(|record| record.bad.is_some()) && schedule.retry_at.is_none();
-        let is_reload_due = self.service.absent_since().is_some() && !self.options.once;
+            record.is_some_and(|record| record.bad.is_some()) && (!is_retried || self.options.once);
+        let failure = self.file.as_ref().and_then(|file| file.failure.as_ref());
+        let is_reload_due =
+            failure.is_some_and(|failure| failure.fault.absence().is_some()) && !self.options.once;
         let phase = match () {
             () if self.long_render_at().is_some_and(|at| at <= now) => Phase::Waiting,
             () if self.is_busy() => Phase::Working,
             () if newest.is_none() || self.versions.waits_for_keys => Phase::Waiting,
-            () if schedule.is_debouncing() || schedule.is_urgent() => Phase::Quiet,
+            () if schedule.is_pending() => Phase::Quiet,
             () if status.stale.is_some() && rolled_back => Phase::RolledBack,
             () if status.stale.is_some() => Phase::Retrying,
             () if self.exec.state.is_pending() && self.history.settled.is_none() => Phase::Waiting,
@@ -347,7 +339,7 @@ impl Reconciler {
         let rejections = left_out.iter().map(|(name, reason)| describe(name, reason));
         let mut notes = status.notes.clone();
         notes.extend(rejections.chain(self.following_note()));
-        notes.extend(self.hold.delay());
+        notes.extend(self.held.delay());
         Report {
             phase,
             dest: Some(self.resource().dest.clone()),
@@ -358,8 +350,7 @@ impl Reconciler {
             waiting: self.waiting_note(),
             load_fault: self.versions.fault().cloned(),
             trigger: status.trigger.clone(),
-            attempts: schedule.failures().failed,
-            due: self.due(),
+            attempts: status.failures.failed,
             succeeded: status.last_success.map(|(at, _)| at),
             applied: record.and_then(|record| Some(record.applied?.to_string())),
             reloaded: record.and_then(|record| Some(record.reloaded?.to_string())),

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use store_client::mirror::Snapshot;
 
-use super::{Context, Reconciler};
-use crate::decide::agent::{Fault, LoadedResource, Step};
+use super::{Setback, Unit};
+use crate::decide::agent::{Context, Fault, LoadedResource, Step};
 use crate::decide::held_back::has_instances;
 use crate::decide::reader::Reader;
+use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
-use crate::render::reads::ReadSet;
 use crate::render::tree::Scope;
 
 #[derive(Debug)]
@@ -19,10 +19,8 @@ pub(super) struct Versions {
     pub(super) active: LoadedResource,
     /// Key scope of `active`, cached.
     pub(super) scope: Scope,
-    /// The program of `active`, cached.
-    pub(super) reader: Reader,
-    /// The reload that `active` shares, cached.
-    pub(super) group: Option<Arc<str>>,
+    /// See [`Unit::service`], cached.
+    pub(super) service: Arc<str>,
     /// The name of the resource, or of the `for_each` that it belongs to.
     pub(super) family: Arc<str>,
     /// A newer version that has not rendered yet.
@@ -37,7 +35,7 @@ pub(super) struct Versions {
     base_fault: Option<Fault>,
     /// The newest version's backends have not been read yet, so no pass can start.
     pub(super) waits_for_keys: bool,
-    /// The resource was deleted. Its reconciler is dropped when the current pass ends.
+    /// The resource was deleted. Its unit is dropped when the current pass ends.
     pub(super) removed: bool,
 }
 
@@ -46,9 +44,8 @@ impl Versions {
         let owner = active.resource.expanded_from.as_ref();
         Self {
             family: owner.map_or(name, |owner| &owner.resource).into(),
-            group: active.resource.group().map(Arc::from),
+            service: service(name, &active.resource),
             scope: active.resource.scope(),
-            reader: Reader::of(&active.resource),
             named: active.version,
             active,
             pending: None,
@@ -75,8 +72,8 @@ impl Versions {
     }
 }
 
-impl Reconciler {
-    pub(in crate::decide::agent) fn on_loaded(&mut self, now: Duration, loaded: LoadedResource) {
+impl Unit {
+    pub(crate) fn on_loaded(&mut self, now: Duration, loaded: LoadedResource) {
         let versions = &mut self.versions;
         (versions.removed, versions.load_fault) = (false, None);
         if !loaded.resource.deleted {
@@ -89,7 +86,7 @@ impl Reconciler {
     }
 
     /// Whether the newest version deletes the file of a `for_each` name.
-    pub(in crate::decide::agent) fn is_vanishing(&self) -> bool {
+    pub(crate) fn is_vanishing(&self) -> bool {
         let versions = &self.versions;
         versions
             .pending
@@ -99,39 +96,46 @@ impl Reconciler {
             .deleted
     }
 
-    /// Call this when only the active version has rendered.
-    pub(super) fn on_edit_failed(
-        &mut self,
-        now: Duration,
-        edit: Option<&LoadedResource>,
-        fault: Fault,
-        reads: &ReadSet,
-    ) {
+    /// What shows the unit's program. Until an edit has rendered, the file belongs to the programs of both versions.
+    pub(crate) fn readers(&self) -> impl Iterator<Item = Reader> {
+        let versions = std::iter::once(&self.versions.active).chain(&self.versions.pending);
+        versions
+            .filter(|_| !self.resource().reach.is_built_in())
+            .map(|version| Reader::of(&version.resource))
+    }
+
+    /// Only the active version has rendered.
+    pub(super) fn on_edit_failed(&mut self, edit: Option<&LoadedResource>, fault: Fault) {
         if edit.is_some_and(|edit| edit.version == self.versions.newest()) {
             self.versions.render_fault = Some(fault);
-        }
-        if reads.depends_on_host() {
-            self.schedule.retry_slowly(now);
+            self.fall_behind(&self.current.keys.clone());
         }
     }
 
-    pub(in crate::decide::agent) fn load_failed(&mut self, fault: Fault) {
+    pub(crate) fn load_failed(&mut self, fault: Fault) {
         self.versions.load_fault = Some(fault);
     }
 
-    pub(in crate::decide::agent) fn set_base_fault(&mut self, fault: Option<Fault>) {
+    pub(crate) fn set_base_fault(&mut self, fault: Option<Fault>) {
         self.versions.base_fault = fault;
     }
 
-    /// Call this after each load. Schedules a pass if a failed edit begins to hold the file back, or has changed.
-    pub(in crate::decide::agent) fn review_load(&mut self, now: Duration) {
+    /// Follows a load. Schedules a pass if a failed edit begins to hold the file back, or has changed.
+    pub(crate) fn review_load(&mut self, now: Duration, keys: Option<&Snapshot>) {
+        match (self.versions.error(), keys) {
+            (Some(_), Some(keys)) => self.fall_behind(keys),
+            (None, _) if self.has_current() && !self.schedule.is_pending() => self.models = None,
+            _ => {}
+        }
         let shown = match &self.status.stale {
             Some((Step::Load, fault, _)) => Some(fault),
             _ => None,
         };
         let lists_instances = || has_instances(&self.current.keys, &self.versions.scope);
         if shown != self.versions.error() && (shown.is_some() || lists_instances()) {
-            self.failure = None;
+            if let Some(Setback::Failed(suspects, _)) = &mut self.setback {
+                suspects.clear();
+            }
             self.schedule.make_urgent(now);
         }
     }
@@ -146,22 +150,23 @@ impl Reconciler {
         (is_blocked && !self.resource().deleted).then(|| fault.clone())
     }
 
-    pub(in crate::decide::agent) fn mark_removed(&mut self) {
+    pub(crate) fn mark_removed(&mut self) {
         self.versions.removed = true;
     }
 
     /// A removed resource stays until its pass ends, because the pass owns a staged file and a reload.
-    pub(in crate::decide::agent) fn can_be_dropped(&self) -> bool {
+    pub(crate) fn can_be_dropped(&self) -> bool {
         self.versions.removed && !self.is_busy()
     }
 
-    /// Whether the next pass may need keys that no earlier pass had.
-    pub(in crate::decide::agent) fn may_need_new_keys(&self) -> bool {
-        self.current.reads.is_none() || self.versions.pending.is_some()
+    /// Whether the snapshot may lack keys that the next render needs. `is_partial` says that new ranges are being listed.
+    pub(crate) fn lacks_keys(&self, is_partial: bool) -> bool {
+        let is_new = self.current.reads.is_none() || self.versions.pending.is_some();
+        self.versions.waits_for_keys || self.versions.removed || (is_partial && is_new)
     }
 
     /// Checks whether the snapshot covers the backends of the newest version.
-    pub(in crate::decide::agent) fn check_keys(&mut self, snapshot: Option<&Snapshot>) {
+    pub(crate) fn check_keys(&mut self, snapshot: Option<&Snapshot>) {
         let versions = &mut self.versions;
         let pending = versions.pending.as_ref().map(|new| new.resource.scope());
         let scope = pending.as_ref().unwrap_or(&versions.scope);
@@ -189,22 +194,29 @@ impl Reconciler {
             .manifest
             .clear_bad_of_other_version(&resource.dest, loaded.version);
         let scope = resource.scope();
-        // Keys outside the old scope may have changed during the render. A deleted `for_each` item reads no keys.
-        if scope != versions.scope && !resource.deleted {
-            self.schedule.make_urgent(now);
-        }
         if !versions.scope.covers(&scope)
             && resource.expanded_from.is_none()
             && !has_instances(&self.current.keys, &versions.scope)
         {
-            self.hold.first_keys = Some(self.current.keys.clone());
+            self.held.first_keys = Some(self.current.keys.clone());
         }
         self.schedule.reconfigure(now, resource);
         versions.scope = scope;
-        versions.reader = Reader::of(resource);
-        versions.group = resource.group().map(Arc::from);
+        versions.service = service(&self.name, resource);
+        context.orders.must_regroup |=
+            Reader::of(resource) != Reader::of(&versions.active.resource);
         versions.active = loaded;
-        (self.history.settled, self.history.must_compare) = (None, true);
+        (self.history.settled, self.history.is_compared) = (None, false);
         self.culprits.edited();
     }
+}
+
+/// A reload that depends on the individual file has the unit's name. All files of one haproxy have the same.
+fn service(name: &str, resource: &Resource) -> Arc<str> {
+    let runtime = resource
+        .reload
+        .as_ref()
+        .filter(|_| resource.has_runtime_api());
+    let shared = runtime.map(|driver| format!("{driver:?}{:?}", resource.reload_cmd));
+    (shared.or_else(|| resource.group())).map_or_else(|| name.into(), Arc::from)
 }
