@@ -89,6 +89,10 @@ pub enum Bug {
     FallbackHasNewServices,
     /// confd starts without its saved state, so it has forgotten what the proxy has rejected.
     StateLostAtRestart,
+    /// Each new file is tried beside the old content of the others, so a certificate and its key never change.
+    FilesTriedApart,
+    /// A reload of haproxy counts as done while haproxy still loads, so the next servers go to the old worker.
+    ReloadEndsEarly,
 }
 
 impl Bug {
@@ -112,6 +116,8 @@ impl Bug {
                 | Self::FallbackOnlyRemoves
                 | Self::FallbackHasNewServices
                 | Self::StateLostAtRestart
+                | Self::FilesTriedApart
+                | Self::ReloadEndsEarly
         )
     }
 
@@ -130,7 +136,7 @@ impl Bug {
 }
 
 /// All of them.
-pub const ALL: [Bug; 39] = [
+pub const ALL: [Bug; 41] = [
     Bug::AckBeforeDurable,
     Bug::ThenBeforeSync,
     Bug::SyncCoversLater,
@@ -170,4 +176,6 @@ pub const ALL: [Bug; 39] = [
     Bug::FallbackOnlyRemoves,
     Bug::FallbackHasNewServices,
     Bug::StateLostAtRestart,
+    Bug::FilesTriedApart,
+    Bug::ReloadEndsEarly,
 ];

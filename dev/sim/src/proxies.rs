@@ -51,6 +51,8 @@ enum Event {
     HangUp,
     /// The start with this number ends.
     FinishStart(u64),
+    /// haproxy's new worker of the reload with this number has loaded.
+    FinishReload(u64),
     /// Ends with the process of confd.
     Confd(Work),
     /// An invariant may be due.
@@ -138,6 +140,10 @@ impl World {
                     self.hang_up();
                 }
                 Event::FinishStart(start) => self.finish_start(start),
+                Event::FinishReload(reload) => {
+                    self.proxy.finish_reload(reload);
+                    self.check_loaded();
+                }
                 Event::Confd(work) => self.work(work),
                 Event::Check => self.check(),
             }
@@ -208,6 +214,7 @@ impl World {
         let mut delay = self.rng.between(MS, longest);
         let (is_running, is_exec) = (self.proxy.loaded().is_some(), self.setup.is_exec());
         match self.rng.below(64) {
+            0..5 if self.setup.renews_pair => self.change(Inputs::renew_pair),
             0..26 => self.change(Inputs::change_instances),
             26..33 => self.change(Inputs::change_setting),
             33..36 => self.change(Inputs::edit_template),
@@ -256,7 +263,10 @@ impl World {
         let truth = &self.inputs.truth;
         self.followed.changed(truth);
         let settings = followed::Resource::ALL.map(|resource| truth.settings(resource));
-        self.trace(format_args!("* inputs: {settings:?} {:?}", truth.servers));
+        self.trace(format_args!(
+            "* inputs: {settings:?} {:?} {:?}",
+            truth.pairs, truth.servers
+        ));
         self.allow(CHANGE_WITHIN);
         self.pass_changes(&before);
     }
@@ -398,6 +408,12 @@ impl World {
             // Under `--exec`, a resync does not risk another exit.
             let has_resynced = self.is_last_hang_up_sent
                 || (!self.setup.is_exec() && self.now >= self.due_at + RESYNC + RECOVERY_WITHIN);
+            if self.setup.reload == Reload::Runtime {
+                checks.push(followed::check_servers(&rest));
+            }
+            if self.now >= self.due_at + RECOVERY_WITHIN {
+                checks.push(self.followed.check_together(&rest, has_resynced));
+            }
             checks.push(followed::check_current(&rest));
             checks.push(self.followed.check_admitted(&rest, has_resynced));
             if !self.setup.is_exec() || self.now >= self.disturbed_at + TRIAL {

@@ -35,6 +35,8 @@ fn each_invariant_of_a_proxy_finds_its_bug() {
         (3, Bug::FallbackOnlyRemoves),
         (4, Bug::FallbackHasNewServices),
         (5, Bug::StateLostAtRestart),
+        (6, Bug::FilesTriedApart),
+        (7, Bug::ReloadEndsEarly),
     ] {
         let is_broken = |seed, bug| {
             let options = Options {
@@ -76,14 +78,14 @@ fn sound_fleets_keep_every_promise() {
     }
 }
 
-/// In these worlds, a name of `for_each` vanishes and its removal fails. It returns before confd starts again.
+/// In the first two worlds, a name of `for_each` returns during an error. In the others, a fallback meets a restart or an exit.
 #[test]
-fn a_rejection_outlasts_a_failed_removal() {
+fn the_rare_worlds_of_proxies_pass() {
     let options = Options {
         proxies: true,
         ..Options::default()
     };
-    for seed in [357, 434] {
+    for seed in [171, 356, 197, 248, 266] {
         let violation = run(seed, options).violation;
         assert_eq!(violation, None, "simulate --seed {seed} --proxies");
     }

@@ -312,11 +312,10 @@ impl Renderer {
         let now = Duration::from_millis(incarnation.clock.moment(context.now).0);
         let mut effects = Vec::new();
         incarnation.machine.step(now, input, &mut effects);
-        let action =
-            incarnation
-                .trial
-                .participant
-                .step(now, &mut incarnation.machine, &mut effects);
+        let action = incarnation
+            .trial
+            .participant
+            .step(now, &mut incarnation.machine);
         for effect in effects {
             self.order(context, effect);
         }

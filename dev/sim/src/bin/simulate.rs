@@ -43,7 +43,7 @@ struct Args {
     #[arg(long, conflicts_with_all = ["fleet", "agents"])]
     proxies: bool,
     /// Check only this invariant of a proxy; the numbers are in the README
-    #[arg(long, requires = "proxies", value_parser = clap::value_parser!(u8).range(1..=5))]
+    #[arg(long, requires = "proxies", value_parser = clap::value_parser!(u8).range(1..=7))]
     invariant: Option<u8>,
     /// Print a line per run
     #[arg(long)]

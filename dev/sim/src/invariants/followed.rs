@@ -18,6 +18,8 @@ pub(crate) const DROPPED: &str = "2. a dropped instance returns only after a rej
 pub(crate) const ADMITTED: &str = "3. the files list every admitted instance";
 pub(crate) const NEW: &str = "4. nothing new is loaded with older keys or templates";
 pub(crate) const REJECTED: &str = "5. a start finds no rejected settings";
+pub(crate) const TOGETHER: &str = "6. the proxy has all inputs if it accepts them together";
+pub(crate) const SERVERS: &str = "7. haproxy has exactly the servers of its files";
 
 /// The host at a moment when confd runs and has nothing to do.
 pub(crate) struct Rest<'a> {
@@ -59,6 +61,11 @@ pub(crate) struct Followed {
     has_failed: bool,
     /// One of those failures was not caused by a file, so confd may take valid inputs for rejected until a resync.
     was_misled: bool,
+    /// The last failure had such another cause, and files have been replaced since if this is true.
+    foreign_failure: Option<bool>,
+    /// The rollback after such a failure has succeeded, or the proxy has exited under `--exec`. So even a confd that makes no
+    /// mistake keeps valid inputs back until a resync.
+    has_false_proof: bool,
     /// The proxy has once run on current files, so confd has files on which it can start.
     pub(crate) has_settled: bool,
     /// At the last change.
@@ -69,7 +76,7 @@ pub(crate) struct Followed {
 impl Followed {
     /// Call this after each change of the inputs.
     pub(crate) fn changed(&mut self, truth: &Truth) {
-        let published = published(&truth.servers);
+        let (published, invalid) = (published(&truth.servers), truth.invalid());
         let is_for_each = self.files.keys().any(|name| name.contains('/'));
         for resource in Resource::ALL {
             let before = &self.settings[resource as usize];
@@ -78,15 +85,14 @@ impl Followed {
                 Resource::of_file(name) == resource && history.settings.as_ref() == Some(before)
             });
             let models = &mut self.models[resource as usize];
-            if truth.invalid.contains(&resource) {
+            if invalid.contains(&resource) {
                 self.holders.insert(resource);
             }
-            if !truth.invalid.contains(&resource)
-                || (is_in_place && !self.were_valid[resource as usize])
+            if !invalid.contains(&resource) || (is_in_place && !self.were_valid[resource as usize])
             {
                 models.retain(|names| published.contains(names));
             }
-            self.were_valid[resource as usize] = !truth.invalid.contains(&resource);
+            self.were_valid[resource as usize] = !invalid.contains(&resource);
             // The inputs of a file that has vanished are kept only as long as the error is the same.
             if is_for_each && resource == Resource::Upstreams && truth.settings(resource) != before
             {
@@ -121,6 +127,7 @@ impl Followed {
 
     /// confd has replaced a file, or removed it.
     pub(crate) fn placed(&mut self, name: &str, file: Option<&File>, truth: &Truth) {
+        self.foreign_failure = self.foreign_failure.map(|_| true);
         let history = self.files.entry(name.to_owned()).or_default();
         let servers = file.map(|file| file.servers.clone()).unwrap_or_default();
         history.settings = file.map(|file| file.settings.clone());
@@ -147,9 +154,22 @@ impl Followed {
         }
     }
 
+    /// The result of a step that shows whether the proxy takes its files. `is_foreign` marks a failure that they have not caused.
+    pub(crate) fn answered(&mut self, has_failed: bool, is_foreign: bool) {
+        self.has_false_proof |= !has_failed && self.foreign_failure == Some(true);
+        self.foreign_failure = (has_failed && is_foreign).then_some(false);
+    }
+
+    /// The proxy has exited under `--exec`.
+    pub(crate) const fn crashed(&mut self) {
+        self.has_false_proof = true;
+    }
+
     /// A confd that is killed has not seen how its last attempt ended. Under `--exec`, the next start continues that attempt.
     /// A file that was never accepted has no inputs, so it stays if its resource does not load at that start.
     pub(crate) fn confd_ended(&mut self, disk: &Files, is_exec: bool) {
+        // The next one does not know whether rejected inputs have crashed the proxy.
+        self.has_false_proof |= is_exec;
         for (name, history) in &mut self.files {
             history.refused = None;
             if let Some(file) = disk.get(name).filter(|_| is_exec || !history.was_loaded) {
@@ -198,7 +218,7 @@ impl Followed {
         if self.was_misled {
             self.holders.extend(Resource::ALL);
         } else if rest.loaded.is_some() || !self.has_failed {
-            self.holders.clone_from(&truth.invalid);
+            self.holders = truth.invalid();
         }
         let listed = listed(rest.disk);
         let published = published(&listed);
@@ -215,16 +235,27 @@ impl Followed {
         }
     }
 
+    /// Invariant 6, when confd's longest retry delay has passed since the last event.
+    pub(crate) fn check_together(&mut self, rest: &Rest<'_>, has_resynced: bool) -> Check {
+        let is_acceptable = rest.loaded.is_some() && rest.truth.invalid().is_empty();
+        self.has_false_proof &= !(has_resynced && is_acceptable);
+        match outdated(rest).filter(|_| is_acceptable && !self.has_false_proof) {
+            Some(name) => broken(TOGETHER, format!("{name} lacks its current inputs")),
+            None => Ok(()),
+        }
+    }
+
     /// Call this when the last event is so long ago that confd must have accepted the files on which the proxy runs.
     pub(crate) fn settled(&mut self, rest: &Rest<'_>) {
         let servers = &rest.truth.servers;
         if rest.loaded == Some(rest.disk)
             && outdated(rest).is_none()
             && listed(rest.disk) == *servers
-            && rest.truth.invalid.is_empty()
+            && rest.truth.invalid().is_empty()
         {
             self.models = [published(servers), published(servers)];
             (self.has_failed, self.was_misled, self.has_settled) = (false, false, true);
+            (self.foreign_failure, self.has_false_proof) = (None, false);
             self.holders.clear();
         }
     }
@@ -241,6 +272,18 @@ pub(crate) fn check_current(rest: &Rest<'_>) -> Check {
     let mut names = loaded.keys().chain(rest.disk.keys());
     match names.find(|name| loaded.get(*name) != rest.disk.get(*name)) {
         Some(name) => broken(CURRENT, format!("the proxy has not loaded {name}")),
+        None => Ok(()),
+    }
+}
+
+/// Invariant 7, a while after the last event.
+pub(crate) fn check_servers(rest: &Rest<'_>) -> Check {
+    let (running, listed) = (listed(rest.loaded.unwrap_or(rest.disk)), listed(rest.disk));
+    match running.symmetric_difference(&listed).next() {
+        Some(server) => broken(
+            SERVERS,
+            format!("only haproxy or its files have {server:?}"),
+        ),
         None => Ok(()),
     }
 }

@@ -62,6 +62,7 @@ impl World {
     pub(super) fn child_failed(&mut self) {
         if self.confd.supervisor.is_some() {
             self.note_failure();
+            self.followed.crashed();
             self.postpone_to(self.disturbed_at + EXIT_WITHIN);
             self.supervise(Input::Exited(Ending::Error));
         }
@@ -70,6 +71,7 @@ impl World {
     pub(super) fn child_killed(&mut self) {
         if self.confd.supervisor.is_some() {
             self.followed.failed(&Files::new());
+            self.followed.crashed();
             self.postpone_to(self.now + EXIT_WITHIN);
             self.supervise(Input::Exited(Ending::Interrupted));
         }

@@ -11,7 +11,7 @@ use serde_json::json;
 use store_client::mirror::{Change, KeyState, Snapshot};
 
 use super::proxy::{MISSPELT, OCCUPIED};
-use super::setup::{Setup, limit_key};
+use super::setup::{Setup, limit_key, pair_key};
 use crate::invariants::followed::{Resource, Server, Settings, Truth};
 use crate::rng::Rng;
 
@@ -55,6 +55,7 @@ impl Inputs {
         };
         for resource in Resource::ALL {
             inputs.set(resource, Some(VALID_EDITIONS[0]), Some("60"));
+            inputs.set_pair(resource, 0);
         }
         inputs.add_service(rng);
         inputs
@@ -100,8 +101,32 @@ impl Inputs {
         self.set(draw_resource(rng), None, Some(&limit));
     }
 
+    /// Writes one half of a new pair, or the half that is missing.
+    pub(super) fn renew_pair(&mut self, rng: &mut Rng) {
+        let [first, second] = self.truth.pairs;
+        if first == second {
+            self.set_pair(draw_resource(rng), first + 1);
+        } else {
+            self.complete_pair();
+        }
+    }
+
+    fn complete_pair(&mut self) {
+        let [first, second] = self.truth.pairs;
+        if first != second {
+            let older = Resource::ALL[usize::from(second < first)];
+            self.set_pair(older, first.max(second));
+        }
+    }
+
+    fn set_pair(&mut self, resource: Resource, number: u64) {
+        self.write(pair_key(resource), Some(&number.to_string()));
+        self.truth.pairs[resource as usize] = number;
+    }
+
     /// Replaces each invalid template and setting.
     pub(super) fn fix(&mut self, _: &mut Rng) {
+        self.complete_pair();
         for resource in Resource::ALL {
             let Settings { edition, limit } = self.truth.settings(resource);
             let edition = (INVALID_EDITIONS.contains(&&**edition)).then_some(VALID_EDITIONS[0]);

@@ -21,6 +21,7 @@ pub(super) const RELOAD_TIMEOUT: Time = 2 * SECOND;
 struct Language {
     extension: &'static str,
     limit: &'static str,
+    pair: &'static str,
     protections: &'static str,
     servers: &'static str,
     does_not_render: &'static str,
@@ -30,6 +31,7 @@ struct Language {
 const TERA: Language = Language {
     extension: "tera",
     limit: "limit {{ getv(key=\"KEY\") | must_int }}\n",
+    pair: "pair {{ getv(key=\"KEY\") }}\n",
     protections: "{% for name in ls(path=\"/settings/auth\") %}auth {{ name }}\n{% endfor %}",
     servers: "{% for instance in services(state=\"up\") %}server {{ instance.address }} {{ instance.name }}\
         {% for route in instance.routes %} {{ route.host }}{% endfor %}{% for tag in instance.tags %} {{ tag }}{% endfor %}\
@@ -40,6 +42,7 @@ const TERA: Language = Language {
 const GO: Language = Language {
     extension: "tmpl",
     limit: "limit {{atoi (getv \"KEY\")}}\n",
+    pair: "pair {{getv \"KEY\"}}\n",
     protections: "{{range ls \"/settings/auth\"}}auth {{.}}\n{{end}}",
     servers: "{{range getvs \"/services/*/*\"}}{{$record := json .}}{{if eq $record.state \"up\"}}\
         server {{$record.address}} {{$record.name}}{{range $record.routes}} {{.host}}{{end}}{{range $record.tags}} {{.}}{{end}}\
@@ -52,6 +55,8 @@ pub(super) enum Reload {
     /// Checks the files, also while the proxy is stopped.
     Nginx,
     Haproxy,
+    /// haproxy with the driver `haproxy_runtime`. Its old worker takes commands while the new one loads.
+    Runtime,
     /// Fails in the same way for a stopped proxy as for an invalid file.
     Command,
     /// Never learns the result, so the resources have `verify_hash`.
@@ -72,12 +77,23 @@ pub(super) struct Setup {
     /// Each service has a file of its own.
     for_each: bool,
     is_go: bool,
+    /// The user renews the pair of values that is valid only together.
+    pub(super) renews_pair: bool,
 }
 
 impl Setup {
     pub(super) fn draw(rng: &mut Rng) -> Self {
-        use Reload::{Command, ExecRestart, ExecSignal, Haproxy, Nginx, Signal};
-        let reload = [Nginx, Haproxy, Command, Signal, ExecSignal, ExecRestart][rng.place(6)];
+        use Reload::{Command, ExecRestart, ExecSignal, Haproxy, Nginx, Runtime, Signal};
+        let reloads = [
+            Nginx,
+            Haproxy,
+            Runtime,
+            Command,
+            Signal,
+            ExecSignal,
+            ExecRestart,
+        ];
+        let reload = reloads[rng.place(reloads.len())];
         let verify = match rng.below(4) {
             choice if choice == 0 || reload == Signal => "verify_hash: http://proxy.test/hash",
             1 => "verify_cmd: verify",
@@ -85,11 +101,12 @@ impl Setup {
         };
         Self {
             reload,
-            absent: ["fault", "fine"][rng.place(2)],
+            absent: ["fault", "fine"][usize::from(reload != Runtime && rng.once_in(2))],
             has_check: rng.once_in(2),
             verify,
             for_each: rng.once_in(3),
             is_go: rng.once_in(2),
+            renews_pair: rng.once_in(3),
         }
     }
 
@@ -107,9 +124,10 @@ impl Setup {
         let name = resource.name();
         let src = format!("{name}.{}", language.extension);
         let text = format!("src: {src}\n{}", self.fields(resource));
-        let template: [&str; 5] = [
+        let template: [&str; 6] = [
             &format!("edition {edition}\n"),
             &language.limit.replace("KEY", limit_key(resource)),
+            &language.pair.replace("KEY", pair_key(resource)),
             language.protections,
             match resource {
                 Resource::Upstreams => language.servers,
@@ -141,6 +159,9 @@ impl Setup {
         let reload = match self.reload {
             Reload::Nginx => driver("nginx"),
             Reload::Haproxy => driver("haproxy_master, socket: /master"),
+            Reload::Runtime => {
+                "reload: {driver: haproxy_runtime, socket: /admin, master: /master}".to_owned()
+            }
             Reload::Signal => driver("signal, pid_file: /pid"),
             Reload::Command => "reload_cmd: reload".to_owned(),
             Reload::ExecSignal | Reload::ExecRestart => String::new(),
@@ -172,5 +193,13 @@ pub(super) const fn limit_key(resource: Resource) -> &'static str {
     match resource {
         Resource::Upstreams => "/settings/limit",
         Resource::Timeouts => "/timeouts/limit",
+    }
+}
+
+/// The key of a resource's half of the pair.
+pub(super) const fn pair_key(resource: Resource) -> &'static str {
+    match resource {
+        Resource::Upstreams => "/settings/pair",
+        Resource::Timeouts => "/timeouts/pair",
     }
 }

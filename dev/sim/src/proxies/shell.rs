@@ -10,7 +10,7 @@ use std::time::Duration;
 use confd::daemon::run::instances::{Instances, expand_item};
 use confd::daemon::run::versions::Versions;
 use confd::decide::agent::{
-    Done, Effect, Fault, Input, Machine, Options, Output, Replaced, SavedInputs,
+    Done, Effect, Fault, Input, Machine, Options, Output, Replaced, SavedInputs, Sent,
 };
 use confd::decide::for_each::Item;
 use confd::decide::output::render;
@@ -365,6 +365,17 @@ impl World {
                     .staged
                     .extend(file.map(|file| (name.clone(), file)));
                 (name, pass, Done::Staged(Ok(is_same)))
+            }
+            Effect::SendServers {
+                name,
+                pass,
+                text,
+                running,
+                manifest,
+            } => {
+                let sent = self.send_servers(&name, running, &File::parse(text));
+                self.state.save((sent != Sent::None).then_some(&*manifest));
+                (name, pass, Done::Sent(sent))
             }
             Effect::Check { name, pass } => {
                 let result = check_file(&self.confd.staged[&name]).map_err(Fault::new);

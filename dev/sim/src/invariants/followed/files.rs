@@ -50,18 +50,21 @@ pub(crate) struct File {
     pub(crate) text: Arc<[u8]>,
     pub(crate) settings: Settings,
     pub(crate) servers: BTreeSet<Server>,
+    /// The proxy accepts its files only if all have the same pair, as with a certificate and its key.
+    pub(crate) pair: u64,
     /// The names that have their protection.
     pub(super) protected: BTreeSet<String>,
 }
 
 impl File {
-    /// Reads the lines `edition NAME`, `limit VALUE`, `auth NAME` and `server ADDRESS NAME… ;`.
+    /// Reads the lines `edition NAME`, `limit VALUE`, `pair NUMBER`, `auth NAME` and `server ADDRESS NAME… ;`.
     pub(crate) fn parse(text: Arc<[u8]>) -> Rc<Self> {
         let mut file = Self::default();
         for line in String::from_utf8_lossy(&text).lines() {
             match line.split(' ').collect::<Vec<_>>()[..] {
                 ["edition", name] => file.settings.edition = name.to_owned(),
                 ["limit", value] => file.settings.limit = value.to_owned(),
+                ["pair", number] => file.pair = number.parse().unwrap_or_default(),
                 ["auth", name] => _ = file.protected.insert(name.to_owned()),
                 ["server", address, ref names @ .., ";"] => {
                     file.servers.insert(Server {
@@ -74,6 +77,11 @@ impl File {
         }
         Rc::new(Self { text, ..file })
     }
+
+    pub(crate) fn differs_only_in_servers(&self, other: &Self) -> bool {
+        (&self.settings, self.pair, &self.protected)
+            == (&other.settings, other.pair, &other.protected)
+    }
 }
 
 /// The current inputs, and the order in which they came.
@@ -81,8 +89,10 @@ impl File {
 pub(crate) struct Truth {
     pub(crate) servers: BTreeSet<Server>,
     settings: [Settings; 2],
-    /// The resources whose template or setting is invalid.
-    pub(super) invalid: BTreeSet<Resource>,
+    /// See [`File::pair`].
+    pub(crate) pairs: [u64; 2],
+    /// The resources whose own template or setting is invalid.
+    invalid: BTreeSet<Resource>,
     /// Each service, route, tag and attribute: how many came before it, and whether it has a protection.
     names: BTreeMap<String, (usize, bool)>,
     /// For each earlier edition and limit, the number of names when it was last replaced.
@@ -109,17 +119,28 @@ impl Truth {
         }
     }
 
+    /// The resources whose inputs the proxy would reject. Either half of an unequal pair may be the one.
+    pub(super) fn invalid(&self) -> BTreeSet<Resource> {
+        if self.pairs[0] == self.pairs[1] {
+            self.invalid.clone()
+        } else {
+            Resource::ALL.into()
+        }
+    }
+
     pub(crate) fn add_name(&mut self, name: String, is_protected: bool) {
         self.names.insert(name, (self.names.len(), is_protected));
     }
 
-    /// Whether the file has the current template, setting and protections.
+    /// Whether the file has the current template, setting, pair and protections.
     pub(super) fn is_current(&self, resource: Resource, file: &File) -> bool {
         let protected = self
             .names
             .values()
             .filter(|(_, is_protected)| *is_protected);
-        file.settings == *self.settings(resource) && file.protected.len() == protected.count()
+        file.settings == *self.settings(resource)
+            && file.pair == self.pairs[resource as usize]
+            && file.protected.len() == protected.count()
     }
 
     /// Whether the file's template or keys are from before this name existed.

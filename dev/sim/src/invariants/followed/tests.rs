@@ -171,3 +171,39 @@ fn rejected_settings_may_return_only_if_the_user_sets_them_again() {
     host.set_limit(Resource::Upstreams, "0");
     assert_eq!(violated(host.followed.check_start(&rejected)), None);
 }
+
+#[test]
+fn inputs_that_are_valid_together_may_wait_only_after_a_false_proof() {
+    let mut host = Host::new();
+    let together = |host: &mut Host| {
+        violated(host.at_rest(|followed, rest| followed.check_together(rest, false)))
+    };
+    host.truth.pairs = [2, 0];
+    assert_eq!(together(&mut host), None);
+    host.truth.pairs = [2, 2];
+    assert_eq!(together(&mut host), Some(TOGETHER));
+    host.followed.answered(true, true);
+    host.followed.answered(false, false);
+    assert_eq!(together(&mut host), Some(TOGETHER));
+    host.followed.answered(true, true);
+    host.place("server 1 web ;");
+    host.followed.answered(false, false);
+    assert_eq!(together(&mut host), None);
+}
+
+#[test]
+fn haproxy_must_have_the_servers_of_its_files() {
+    let host = Host::new();
+    for (running, expected) in [
+        ("server 1 web ;", None),
+        ("", Some(SERVERS)),
+        ("server 1 web ;, server 2 web ;", Some(SERVERS)),
+    ] {
+        let rest = Rest {
+            truth: &host.truth,
+            disk: &host.disk,
+            loaded: Some(&files(running, "")),
+        };
+        assert_eq!(violated(check_servers(&rest)), expected, "{running}");
+    }
+}
