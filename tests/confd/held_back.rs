@@ -1,5 +1,5 @@
 //! While a setting or the template is invalid, nginx gets the last accepted one with the current instances.
-//! `confd/src/decide/agent/transcripts/fallback.txt` has the order of the steps.
+//! `confd/decide/src/agent/transcripts/fallback.txt` has the order of the steps.
 
 use std::path::PathBuf;
 

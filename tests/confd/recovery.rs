@@ -1,6 +1,6 @@
 //! nginx gets back to the current instances after passing faults, slow failures and restarts. Another service takes over each
 //! address that is given up, and must not keep answering.
-//! The transcripts in `confd/src/decide/agent/transcripts` have the order of the steps.
+//! The transcripts in `confd/decide/src/agent/transcripts` have the order of the steps.
 
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::fs::PermissionsExt as _;

@@ -1,5 +1,5 @@
 //! While an input is invalid, neither nginx nor haproxy serves a new site or path, whose protection may be held back.
-//! `confd/src/decide/followed.rs` has the table of the instances that wait, and the transcript `holds.txt` the order of the steps.
+//! `confd/decide/src/followed.rs` has the table of the instances that wait, and the transcript `holds.txt` the order of the steps.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

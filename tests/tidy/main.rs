@@ -78,7 +78,8 @@ fn imports_inside_large_crates_point_one_way() {
     let sources = Source::all(&tree);
     let faults = [
         "cli/changes/src/",
-        "confd/src/",
+        "confd/daemon/src/",
+        "confd/templates/src/",
         "lib/catalog/src/",
         "lib/engine/src/",
         "registrator/src/",

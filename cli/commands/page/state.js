@@ -6,7 +6,7 @@ import { number } from "./format.js";
 
 // Below a row of a list; the row's own page has all.
 const PROBLEMS_MAX = 3;
-// Each key in "(the value of /a or /b)" and "the value of /a: …"; see confd/src/render/tree/rejected.rs.
+// Each key in "(the value of /a or /b)" and "the value of /a: …"; see confd/templates/src/render/tree/rejected.rs.
 const REJECTED_KEY = /(?<=the value of (?:\/\S+ or )*)(\/\S+?)(?=\)(?:;|$)|: | or )/;
 
 export const verdict = ({ tone, state }, text = state) => h(`span.state.${tone}`, text);

@@ -7,10 +7,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use catalog::agent::{Crashes, MissingForAuth, OldWorkers};
-use confd::decide::child::Settings;
-use confd::deliver::supervisor::{Change, SupervisorCommand};
-use confd::render::engine::Sources;
 use confd::{BuiltIn, Roster};
+use confd_decide::child::Settings;
+use confd_deliver::supervisor::{Change, SupervisorCommand};
+use confd_templates::render::engine::Sources;
 use tokio::sync::{mpsc, watch};
 
 use crate::abandoned;

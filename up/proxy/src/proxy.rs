@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use confd::decide::child::Settings;
-use confd::render::engine::{HAPROXY_TEMPLATE, NGINX_TEMPLATE, Sources, shell_quote};
+use confd_decide::child::Settings;
+use confd_templates::render::engine::{HAPROXY_TEMPLATE, NGINX_TEMPLATE, Sources, shell_quote};
 use ipnet::IpNet;
 use serde_json::{Value, json};
 
@@ -308,9 +308,9 @@ impl Front {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use confd::decide::defaults::Defaults;
-    use confd::decide::reload::Driver;
-    use confd::decide::resource;
+    use confd_decide::defaults::Defaults;
+    use confd_decide::reload::Driver;
+    use confd_decide::resource;
 
     #[test]
     fn the_resource_of_each_proxy_is_good() {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use catalog::agent::MissingForAuth;
-use confd::render::hash::ContentHash;
+use confd_templates::render::hash::ContentHash;
 use rustix::process::{Resource, getrlimit};
 use serde_json::{Value, json};
 

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use catalog::agent::{Crashes, OldWorkers};
 use confd::Config;
-use confd::decide::resource::Account;
-use confd::deliver::accounts;
+use confd_decide::resource::Account;
+use confd_deliver::accounts;
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
 use crate::folder::{Folder, FolderError};

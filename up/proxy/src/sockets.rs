@@ -6,8 +6,8 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, chown};
 use std::path::Path;
 
-use confd::decide::resource::Account;
-use confd::deliver::accounts;
+use confd_decide::resource::Account;
+use confd_deliver::accounts;
 
 /// The relay may outlive the proxy, so only it removes the sockets.
 pub(crate) const RELAY_FOLDER: &str = "relay";

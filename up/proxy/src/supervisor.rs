@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use agent::process::Stat;
-use confd::deliver::supervisor::{Change, SupervisorCommand};
+use confd_deliver::supervisor::{Change, SupervisorCommand};
 use parking_lot::Mutex;
 use rustix::process::{getpid, getppid};
 use tokio::sync::{mpsc, oneshot};

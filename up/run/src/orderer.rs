@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use agent::Failure;
-use confd::backends::BackendKind;
+use confd_backends::BackendKind;
 
 /// `folder` is that of `--proxy-certs`. `is_store_shared` says that other hosts may use the store, so that a sealing key which this host made will not do.
 pub(crate) fn config(

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use agent::Failure;
 use catalog::layout;
-use confd::decide::own_containers::OwnContainers;
-use confd::render::reads::HttpsRead;
+use confd_decide::own_containers::OwnContainers;
+use confd_templates::render::reads::HttpsRead;
 use fleet::Fleet;
 use grants::{Grants, Keeper, StoreServer};
 use registrator::{Agent as Registrator, Status as RegistratorStatus};

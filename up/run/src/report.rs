@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use catalog::route::Tls;
 use catalog::text::plural;
-use confd::decide::agent::Phase;
-use confd::render::reads::HttpsRead;
+use confd_decide::agent::Phase;
+use confd_templates::render::reads::HttpsRead;
 use registrator::Status as RegistratorStatus;
 use registrator::decide::status::ANY_HOST;
 use verdict::Finding;

@@ -13,7 +13,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use agent::Failure;
-use confd::decide::resource::Account;
+use confd_decide::resource::Account;
 use fleet::{ClientPort, Fleet, GrantPort};
 use store_client::local::{
     self, ADDRESS, DNS_SOCKET, NETWORK_FILE, STORE_SOCKET, SYSTEM_FOLDER, USER_FOLDER,
@@ -298,5 +298,5 @@ fn store_group(docker_host: Option<&str>) -> Option<u32> {
 }
 
 fn group(name: &str) -> Option<u32> {
-    confd::deliver::accounts::group(&Account::Name(name.to_owned())).ok()
+    confd_deliver::accounts::group(&Account::Name(name.to_owned())).ok()
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use agent::Failure;
 use catalog::change::VALUES_PREFIX;
 use catalog::grant::{OWN_KEYS, RECORDS};
-use confd::render::redact::Secrets;
+use confd_templates::render::redact::Secrets;
 use store_client::mirror::KeyRange;
 
 use super::decide::input::folder;

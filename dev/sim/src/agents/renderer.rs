@@ -1,4 +1,4 @@
-//! The shell around a confd machine: the equivalent of `confd/src/daemon/run.rs` over files in memory and
+//! The shell around a confd machine: the equivalent of `confd/daemon/src/daemon/run.rs` over files in memory and
 //! simulated services, killed between any two steps and within them. `renderer/feed.rs` supplies the keys, and
 //! `renderer/jobs.rs` performs the steps of a pass.
 
@@ -14,14 +14,14 @@ pub(super) use resources::PAIR;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use confd::decide::agent::{Done, Effect, Input, Machine, Options};
-use confd::decide::change::Participant;
-use confd::decide::output::render;
-use confd::decide::plan::Manifest;
-use confd::deliver::files::{self, Staged};
-use confd::render::engine::Globals;
-use confd::render::hash::ContentHash;
 use confd::settings::confdir::CompiledResource;
+use confd_decide::agent::{Done, Effect, Input, Machine, Options};
+use confd_decide::change::Participant;
+use confd_decide::output::render;
+use confd_decide::plan::Manifest;
+use confd_deliver::files::{self, Staged};
+use confd_templates::render::engine::Globals;
+use confd_templates::render::hash::ContentHash;
 use store_member::response::{Body, Failure};
 use store_watch::batch::{Batch, StreamId};
 
@@ -252,7 +252,7 @@ impl Renderer {
 
     fn load(&mut self, context: &mut Context<'_>) {
         let loaded = resources::edition(self.edition).iter().map(|(name, unit)| {
-            let loaded = Ok(confd::decide::agent::LoadedResource::from(unit));
+            let loaded = Ok(confd_decide::agent::LoadedResource::from(unit));
             ((*name).to_owned(), loaded)
         });
         let input = Input::Resources(loaded.collect());

@@ -1,10 +1,10 @@
-//! The reloads and verifications of `simulate --proxies`. They end as those of `confd/src/deliver/drivers.rs` and
-//! `confd/src/daemon/run/services.rs` do, so a change to their results belongs here too.
+//! The reloads and verifications of `simulate --proxies`. They end as those of `confd/deliver/src/drivers.rs` and
+//! `confd/daemon/src/daemon/run/services.rs` do, so a change to their results belongs here too.
 
 use std::rc::Rc;
 
-use confd::decide::agent::{Done, Effect, Fault, Sent};
-use confd::render::hash::ContentHash;
+use confd_decide::agent::{Done, Effect, Fault, Sent};
+use confd_templates::render::hash::ContentHash;
 
 use super::proxy::is_valid;
 use super::setup::{RELOAD_TIMEOUT, Reload};

@@ -1,10 +1,10 @@
 //! `--exec` in `simulate --proxies`: confd's real supervisor machine runs the proxy. This file plays
-//! `confd/src/deliver/supervisor.rs` and `confd/src/daemon/run/supervised.rs`. Without `--exec`, its methods do nothing.
+//! `confd/deliver/src/supervisor.rs` and `confd/daemon/src/daemon/run/supervised.rs`. Without `--exec`, its methods do nothing.
 
 use std::time::Duration;
 
-use confd::decide::agent::{Effect, LastGood};
-use confd::decide::child::{self, Ending, Failure, Input, Settings};
+use confd_decide::agent::{Effect, LastGood};
+use confd_decide::child::{self, Ending, Failure, Input, Settings};
 
 use super::setup::Reload;
 use super::shell::Work;

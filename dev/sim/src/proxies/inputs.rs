@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use confd::decide::agent::Fault;
 use confd::settings::confdir::{CompiledResource, CompiledResources};
+use confd_decide::agent::Fault;
 use serde_json::json;
 use store_client::mirror::{Change, KeyState, Snapshot};
 

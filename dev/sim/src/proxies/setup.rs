@@ -3,11 +3,11 @@
 
 use std::path::Path;
 
-use confd::decide::agent::Fault;
-use confd::decide::defaults::Defaults;
-use confd::decide::resource::Definition;
-use confd::render::engine::Sources;
 use confd::settings::confdir::{self, CompiledResource};
+use confd_decide::agent::Fault;
+use confd_decide::defaults::Defaults;
+use confd_decide::resource::Definition;
+use confd_templates::render::engine::Sources;
 
 use crate::clock::Time;
 use crate::invariants::followed::Resource;

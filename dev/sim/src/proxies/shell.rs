@@ -1,4 +1,4 @@
-//! The process around confd's machine in `simulate --proxies`. It answers each effect as `confd/src/daemon/run.rs` and its jobs do.
+//! The process around confd's machine in `simulate --proxies`. It answers each effect as `confd/daemon/src/daemon/run.rs` and its jobs do.
 //! Each step takes time before and after its action, so any event can come in between. `drivers.rs` has the steps that involve
 //! the proxy.
 
@@ -9,16 +9,16 @@ use std::time::Duration;
 
 use confd::daemon::run::instances::{Instances, expand_item};
 use confd::daemon::run::versions::Versions;
-use confd::decide::agent::{
+use confd::settings::confdir::{CompiledResource, CompiledResources};
+use confd_decide::agent::{
     Done, Effect, Fault, Input, Machine, Options, Output, Replaced, SavedInputs, Sent,
 };
-use confd::decide::for_each::Item;
-use confd::decide::output::render;
-use confd::decide::plan::Manifest;
-use confd::decide::reload::Driver;
-use confd::render::engine::Globals;
-use confd::render::hash::ContentHash;
-use confd::settings::confdir::{CompiledResource, CompiledResources};
+use confd_decide::for_each::Item;
+use confd_decide::output::render;
+use confd_decide::plan::Manifest;
+use confd_decide::reload::Driver;
+use confd_templates::render::engine::Globals;
+use confd_templates::render::hash::ContentHash;
 use store_client::mirror::{Event as StoreEvent, Snapshot};
 
 use super::drivers::Call;

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use confd::decide::agent::{LoadedResource, SavedInputs};
-use confd::decide::for_each::Item;
-use confd::decide::plan::Manifest;
-use confd::decide::saved_inputs::InputsFile;
-use confd::render::hash::ContentHash;
 use confd::settings::confdir::CompiledResource;
+use confd_decide::agent::{LoadedResource, SavedInputs};
+use confd_decide::for_each::Item;
+use confd_decide::plan::Manifest;
+use confd_decide::saved_inputs::InputsFile;
+use confd_templates::render::hash::ContentHash;
 
 use super::setup::compile;
 use crate::invariants::followed::File;

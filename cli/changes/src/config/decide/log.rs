@@ -3,7 +3,7 @@
 pub use catalog::change::log::{
     ENTRIES_PREFIX, Edit, Edits, Entry, RUNNING_KEY, edits_key, entry_key,
 };
-use confd::render::redact::Secrets;
+use confd_templates::render::redact::Secrets;
 
 use super::proposal::KEYS_MAX;
 

@@ -1,11 +1,11 @@
 //! confd's rendering.
 
 use bytes::Bytes;
-use confd::decide::defaults::Defaults;
-use confd::decide::output::render;
-use confd::decide::resource::parse;
-use confd::render::engine::{CompileOptions, Globals, for_file};
-use confd::render::kept::Kept;
+use confd_decide::defaults::Defaults;
+use confd_decide::output::render;
+use confd_decide::resource::parse;
+use confd_templates::render::engine::{CompileOptions, Globals, for_file};
+use confd_templates::render::kept::Kept;
 use serde_json::json;
 use store_client::mirror::{KeyState, Snapshot};
 

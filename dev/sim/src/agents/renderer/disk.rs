@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use confd::deliver::disk::{Attributes, Disk, Kind, Stat};
+use confd_deliver::disk::{Attributes, Disk, Kind, Stat};
 use parking_lot::{Mutex, MutexGuard};
 
 #[derive(Debug, Default)]

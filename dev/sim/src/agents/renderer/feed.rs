@@ -252,7 +252,7 @@ impl Renderer {
                     incarnation.trial.overlaid.insert(snapshot.revision());
                 }
                 let event = incarnation.trial.participant.filter(event);
-                self.step(context, confd::decide::agent::Input::Store(event));
+                self.step(context, confd_decide::agent::Input::Store(event));
             }
         }
     }

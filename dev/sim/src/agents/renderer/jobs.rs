@@ -1,11 +1,11 @@
-//! Performs the steps of a pass on the simulated files and services, as `confd/src/daemon/run/jobs.rs` does on real ones.
+//! Performs the steps of a pass on the simulated files and services, as `confd/daemon/src/daemon/run/jobs.rs` does on real ones.
 
-use confd::decide::agent::{Done, Effect, Fault as Reason, Replaced};
-use confd::decide::output::render;
-use confd::decide::plan::Manifest;
-use confd::deliver::files::{self, Staging};
-use confd::render::engine::Globals;
-use confd::render::hash::ContentHash;
+use confd_decide::agent::{Done, Effect, Fault as Reason, Replaced};
+use confd_decide::output::render;
+use confd_decide::plan::Manifest;
+use confd_deliver::files::{self, Staging};
+use confd_templates::render::engine::Globals;
+use confd_templates::render::hash::ContentHash;
 use store_client::mirror::Snapshot;
 
 use super::service::Service;

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
-use confd::decide::defaults::Defaults;
-use confd::decide::resource;
-use confd::render::engine::{CompileOptions, Engine, Sources, Tera};
-use confd::render::hash::ContentHash;
-use confd::render::tree::Scope;
 use confd::settings::confdir::CompiledResource;
+use confd_decide::defaults::Defaults;
+use confd_decide::resource;
+use confd_templates::render::engine::{CompileOptions, Engine, Sources, Tera};
+use confd_templates::render::hash::ContentHash;
+use confd_templates::render::tree::Scope;
 use store_client::mirror::KeyRange;
 
 /// Where all destinations are.

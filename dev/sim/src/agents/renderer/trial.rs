@@ -1,4 +1,4 @@
-//! A simulated confd's part in `muster config`, as in `confd/src/daemon/run/trial.rs`. It polls the order and its own
+//! A simulated confd's part in `muster config`, as in `confd/daemon/src/daemon/run/trial.rs`. It polls the order and its own
 //! status, so it also misses orders. Its status has no lease, so a dead process stays a silent agent.
 
 use std::collections::BTreeSet;
@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use catalog::agent::CONFD_PREFIX;
 use catalog::change::{ORDER_KEY, Order, PROPOSED_PREFIX, Reader, Reply, Step};
-use confd::decide::agent::Input;
-use confd::decide::change::{Action, Offer, Overlay, Participant, Readiness};
+use confd_decide::agent::Input;
+use confd_decide::change::{Action, Offer, Overlay, Participant, Readiness};
 use store_client::ops;
 use store_machine::reply::KeyValue;
 

@@ -1,0 +1,228 @@
+//! The published state of drains for each of the user's resources that reads records.
+//! `confd/decide/src/listing.rs` says which instances have left the file; this module counts their requests until none is left.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use catalog::agent::{CONTENTS_MAX, Listing, Protocol};
+use catalog::served::folder_of;
+use confd_decide::listing::{Files, Reload, servers_of};
+use confd_decide::proxy::Proxy;
+use confd_decide::reload::Driver;
+use confd_deliver::drivers;
+
+use super::sessions::are_idle;
+use crate::daemon::status::Status;
+
+/// After a signal or a command, the old workers accept requests until the proxy has read its file. nginx needs about
+/// 200 ms for 1,000 routes.
+const HANDOVER: Duration = Duration::from_secs(1);
+
+/// By the name of the resource.
+#[derive(Default)]
+pub(super) struct Listings(BTreeMap<String, Tracked>);
+
+#[derive(Default)]
+struct Tracked {
+    files: Files,
+    /// Without the instances of `counts`.
+    listing: Listing,
+    /// By the key of the record.
+    counts: BTreeMap<String, (SocketAddr, Count)>,
+    /// The folders of the services to which the proxy only copies bytes. The file no longer says so once it has no server of one.
+    tcp: BTreeSet<String>,
+}
+
+#[derive(Clone, Copy)]
+enum Count {
+    DueAt(Instant),
+    Open(usize),
+    Unknown,
+}
+
+impl Listings {
+    pub(super) async fn update(&mut self, all: Vec<(String, String, Files)>) {
+        let mut before = std::mem::take(&mut self.0);
+        for (name, dest, files) in all {
+            let mut tracked = before.remove(&name).unwrap_or_default();
+            if tracked.files != files {
+                tracked.adopt(&files, dest).await;
+            }
+            // Also if they are equal, so that the next comparison finds the same pointers.
+            tracked.files = files;
+            tracked.count().await;
+            self.0.insert(name, tracked);
+        }
+    }
+
+    pub(super) fn is_counting(&self) -> bool {
+        let mut counts = self.0.values().flat_map(|one| one.counts.values());
+        counts.any(|(_, count)| matches!(count, Count::DueAt(_) | Count::Open(1..)))
+    }
+
+    /// Whether the proxy of this resource only copies bytes to the instance with this key.
+    pub(super) fn is_tcp(&self, name: &str, key: &str) -> bool {
+        self.0
+            .get(name)
+            .is_some_and(|tracked| tracked.tcp.contains(folder_of(key)))
+    }
+
+    /// The files of proxies, each with the way to its proxy.
+    pub(super) fn proxies(&self) -> impl Iterator<Item = (&String, &Reload)> {
+        let proxies = self
+            .0
+            .iter()
+            .filter(|(_, tracked)| tracked.listing.is_proxy);
+        proxies.map(|(name, tracked)| (name, &tracked.files.reload))
+    }
+
+    pub(super) fn by_resource(&self) -> BTreeMap<String, Listing> {
+        let (mut listings, mut room) = (BTreeMap::new(), CONTENTS_MAX);
+        for (name, tracked) in &self.0 {
+            let mut listing = tracked.published();
+            let size = listing.contents.as_ref().map_or(0, |contents| {
+                contents.addresses.len() + contents.relayed.len() + contents.unusable.len()
+            });
+            match room.checked_sub(size) {
+                Some(rest) => room = rest,
+                None => listing.contents = None,
+            }
+            listings.insert(name.clone(), listing);
+        }
+        listings
+    }
+}
+
+impl Tracked {
+    async fn adopt(&mut self, files: &Files, dest: String) {
+        let (listing, to_count) = files.listing();
+        let known = std::mem::replace(&mut self.listing, listing).contents;
+        let known = known.filter(|_| self.files.running == files.running);
+        self.listing.contents = known.or_else(|| files.contents());
+        if let Some(contents) = &self.listing.contents {
+            let read: BTreeSet<&str> = files
+                .running
+                .iter()
+                .flat_map(|file| file.read.records.iter())
+                .map(|(key, _)| folder_of(key))
+                .collect();
+            self.tcp.retain(|folder| {
+                read.contains(folder.as_str()) && !contents.protocols.contains_key(folder)
+            });
+            let tcp = contents
+                .protocols
+                .iter()
+                .filter(|(_, protocol)| **protocol == Protocol::Tcp);
+            self.tcp.extend(tcp.map(|(folder, _)| folder.clone()));
+        }
+        if files.is_stuck && !files.has_current_instances && files.running.is_none() {
+            for path in files.unclaimed.iter().cloned().chain([dest.into()]) {
+                if let Ok(Ok(on_disk)) = tokio::task::spawn_blocking(|| std::fs::read(path)).await {
+                    self.listing.gone = files.gone_from(&on_disk);
+                    self.listing.old_servers.extend(servers_of(&on_disk));
+                    self.listing.is_frozen_proxy |= !self.listing.old_servers.is_empty();
+                }
+            }
+        }
+        let first = || match &files.reload {
+            // Its `reload_cmd` may end before the new worker has taken over.
+            Reload::Driver(Driver::HaproxyRuntime { master: None, .. }) => {
+                Count::DueAt(Instant::now() + HANDOVER)
+            }
+            Reload::Driver(driver) if Proxy::of(driver).is_some() => Count::DueAt(Instant::now()),
+            Reload::None => Count::Unknown,
+            _ if files.running.as_ref().is_some_and(|file| file.is_proxy) => {
+                Count::DueAt(Instant::now() + HANDOVER)
+            }
+            _ => Count::Unknown,
+        };
+        self.counts
+            .retain(|key, (address, _)| to_count.get(key) == Some(address));
+        for (key, address) in to_count {
+            self.counts.entry(key).or_insert_with(|| (address, first()));
+        }
+    }
+
+    async fn count(&mut self) {
+        let due = self
+            .counts
+            .iter_mut()
+            .filter(|(_, (_, count))| match count {
+                Count::DueAt(at) => *at <= Instant::now(),
+                other => matches!(other, Count::Open(1..)),
+            });
+        let due = Vec::from_iter(due);
+        if due.is_empty() {
+            return;
+        }
+        let peers = drivers::request_peers(&self.files.reload).await;
+        for (key, (address, count)) in due {
+            match &peers {
+                Ok(Some(peers)) => {
+                    let open = peers.iter().filter(|peer| *peer == address).count();
+                    let is_idle = self.tcp.contains(folder_of(key)) && are_idle(*address, open);
+                    *count = Count::Open(if is_idle { 0 } else { open });
+                }
+                Ok(None) => *count = Count::Unknown,
+                // The proxy is reloading, or hangs.
+                Err(_) => {}
+            }
+        }
+    }
+
+    fn published(&self) -> Listing {
+        let mut listing = self.listing.clone();
+        for (key, (_, count)) in &self.counts {
+            let open = match count {
+                Count::DueAt(_) => {
+                    // Without a count, a drain waits only for these servers of a stuck file.
+                    if let Some(stuck) = &mut listing.stuck {
+                        stuck.insert(key.clone());
+                    }
+                    continue;
+                }
+                Count::Open(open) => *open,
+                Count::Unknown => {
+                    listing.uncounted.insert(key.clone());
+                    0
+                }
+            };
+            listing.drains.open.insert(key.clone(), open);
+        }
+        listing
+    }
+}
+
+/// The name, the destination and the renders of each resource that reads records.
+pub(super) fn files(status: &Status) -> Vec<(String, String, Files)> {
+    let all = status.resources.iter();
+    all.filter_map(|one| {
+        one.files
+            .clone()
+            .map(|files| (one.name.clone(), one.dest.clone(), files))
+    })
+    .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use catalog::agent::Contents;
+
+    use super::*;
+
+    #[test]
+    fn the_contents_of_all_files_share_one_limit() {
+        let mut listings = Listings::default();
+        for (name, count) in [("a", CONTENTS_MAX - 1), ("b", 2), ("c", 1)] {
+            let tracked = listings.0.entry(name.to_owned()).or_default();
+            tracked.listing.contents = Some(Contents {
+                relayed: (0..count).map(|number| number.to_string()).collect(),
+                ..Contents::default()
+            });
+        }
+        let published = listings.by_resource();
+        let has_contents = ["a", "b", "c"].map(|name| published[name].contents.is_some());
+        assert_eq!(has_contents, [true, false, true]);
+    }
+}

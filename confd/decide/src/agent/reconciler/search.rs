@@ -1,0 +1,125 @@
+//! Finds the bad change among those that a service has rejected together. Each turn is a pass of its own, so a change of instances
+//! waits for at most one of them.
+//!
+//! The suspects are tried in halves. Before that, a new rejection is tried together with the earlier ones, because a certificate that
+//! has failed beside the old key is valid with the new one.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::Members;
+use super::pass::Purpose;
+use crate::agent::unit::{Role, Unit};
+use crate::plan::Manifest;
+
+#[derive(Debug, Default)]
+pub(super) struct Search {
+    /// The groups that wait for their turn, the next one last.
+    groups: Vec<Vec<(String, Role)>>,
+    /// The next group is known to fail: it just has, or its other half has passed.
+    is_next_bad: bool,
+    together: Together,
+    /// The time between two turns. It is as long as the last rejection took, or longer than the service took to exit.
+    pub(super) pause: Duration,
+}
+
+/// When all rejected units are tried together.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Together {
+    /// No pass has ended yet. The previous run may have ended before it could try that.
+    #[default]
+    Unknown,
+    NotDue,
+    /// The program's other settings have changed. Units that have ended the service take no part.
+    AtRetry,
+    NextTurn,
+}
+
+impl Search {
+    /// These units have failed together. `has_partners` says that the service has rejected others before.
+    pub(super) fn failed(&mut self, suspects: Vec<(String, Role)>, has_partners: bool) {
+        if has_partners {
+            self.together = Together::NextTurn;
+        }
+        self.is_next_bad = suspects.len() > 1;
+        if self.is_next_bad {
+            self.groups.push(suspects);
+        }
+    }
+
+    /// A pass has ended with this many rejected units.
+    pub(super) fn note_pass(&mut self, rejected: usize, has_new_settings: bool) {
+        self.together = match self.together {
+            Together::NextTurn => Together::NextTurn,
+            Together::Unknown if rejected > 1 => Together::AtRetry,
+            Together::AtRetry if rejected > 0 => Together::AtRetry,
+            _ if has_new_settings => Together::AtRetry,
+            _ => Together::NotDue,
+        };
+    }
+
+    /// `None` unless a turn is waiting.
+    pub(super) fn pause(&self) -> Option<Duration> {
+        (self.together == Together::NextTurn || !self.groups.is_empty()).then_some(self.pause)
+    }
+
+    pub(super) fn next_turn(
+        &mut self,
+        units: &BTreeMap<String, Unit>,
+        manifest: &Manifest,
+    ) -> Option<(Purpose, Members)> {
+        if self.together == Together::NextTurn {
+            self.together = Together::NotDue;
+            let rejected = units.iter().filter(|(_, unit)| unit.is_rejected(manifest));
+            let members = rejected.map(|(name, _)| (name.clone(), Role::Offer));
+            return Some((Purpose::Together, members.collect()));
+        }
+        loop {
+            let mut group = self.groups.pop()?;
+            // A change has settled the others meanwhile.
+            group.retain(|(name, _)| {
+                units
+                    .get(name)
+                    .is_some_and(|unit| unit.is_suspect(manifest))
+            });
+            // A single unit is always tried, so that a failure by chance blames none.
+            self.is_next_bad &= group.len() > 1;
+            if self.is_next_bad {
+                self.groups.push(group.split_off(group.len() / 2));
+            }
+            if !group.is_empty() {
+                return Some((Purpose::Half, group.into_iter().collect()));
+            }
+        }
+    }
+
+    /// Whether the unit's rejected inputs are owed an attempt beside the program's new settings.
+    pub(super) fn is_owed(&self, unit: &Unit, manifest: &Manifest) -> bool {
+        self.together == Together::AtRetry && unit.is_rejected(manifest) && !unit.has_crashed()
+    }
+
+    /// Adds those units to an ordinary retry.
+    pub(super) fn after_retry(
+        &mut self,
+        mut members: Members,
+        units: &BTreeMap<String, Unit>,
+        manifest: &Manifest,
+    ) -> (Purpose, Members) {
+        let has_offer = members.values().any(|role| *role == Role::Offer);
+        let mut purpose = Purpose::Retry;
+        for (name, _) in units
+            .iter()
+            .filter(|(_, unit)| self.is_owed(unit, manifest))
+        {
+            members.insert(name.clone(), Role::Offer);
+            // Each of them has failed alone already.
+            if !has_offer {
+                purpose = Purpose::Together;
+            }
+        }
+        if self.together == Together::AtRetry {
+            self.together = Together::NotDue;
+        }
+        (purpose, members)
+    }
+}

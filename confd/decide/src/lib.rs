@@ -1,0 +1,36 @@
+//! Pure: Resources, and the state machine that decides when each is rendered, checked, replaced and reloaded.
+
+pub mod additions;
+pub mod agent;
+pub mod bundle;
+pub mod change;
+pub mod child;
+mod culprits;
+pub mod defaults;
+mod followed;
+pub mod for_each;
+pub mod format;
+pub mod guard;
+mod held_back;
+pub mod listing;
+pub mod modes;
+mod numbers;
+pub mod old_addresses;
+pub mod output;
+pub mod own_containers;
+mod path_map;
+pub mod plan;
+pub mod program;
+pub mod proxy;
+pub mod quiet;
+pub mod reader;
+pub mod rehearsal;
+pub mod reload;
+pub mod resource;
+pub mod saved_inputs;
+pub mod saved_keys;
+pub mod secrecy;
+pub mod served_keys;
+pub mod servers;
+mod turnover;
+pub mod vars;

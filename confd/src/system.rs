@@ -1,8 +1,0 @@
-//! Services of the host that several modules use: file notifications, GnuPG, name lookups and the relay.
-
-pub(crate) mod file_watch;
-pub(crate) mod host;
-pub(crate) mod keyring;
-pub(crate) mod listeners;
-pub(crate) mod lookups;
-pub(crate) mod relay;
