@@ -78,14 +78,15 @@ fn sound_fleets_keep_every_promise() {
     }
 }
 
-/// In the first two worlds, a name of `for_each` returns during an error. In the others, a fallback meets a restart or an exit.
+/// In the first two worlds, a name of `for_each` returns during an error. In the next four, a fallback meets a restart or an
+/// exit. In the others, the halves of a pair are rejected at different times.
 #[test]
 fn the_rare_worlds_of_proxies_pass() {
     let options = Options {
         proxies: true,
         ..Options::default()
     };
-    for seed in [171, 356, 197, 248, 266] {
+    for seed in [171, 356, 197, 248, 266, 432, 375, 402, 418] {
         let violation = run(seed, options).violation;
         assert_eq!(violation, None, "simulate --seed {seed} --proxies");
     }

@@ -8,6 +8,7 @@ use super::tests::{event, fault, loaded, options};
 use super::*;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
+const FAILS_CHECK: u8 = 99;
 
 /// Three files and a service that reads all of them, and refuses all if one has content that it rejects.
 struct Shop {
@@ -136,7 +137,11 @@ impl Shop {
                 self.staged.insert(name.clone(), text);
                 (name, pass, Done::Staged(Ok(same)))
             }
-            Effect::Check { name, pass } => (name, pass, Done::Checked(Ok(()))),
+            Effect::Check { name, pass } => {
+                let is_valid = *self.staged[&name] != format!("{name}{FAILS_CHECK}");
+                let result = is_valid.then_some(()).ok_or_else(|| fault("invalid"));
+                (name, pass, Done::Checked(result))
+            }
             Effect::Replace { name, pass, .. } => {
                 let text = self.staged.remove(&name).unwrap();
                 let original = self.files.insert(name.clone(), text).map(|old| {
@@ -287,6 +292,23 @@ fn files_that_are_valid_only_together_may_change_one_after_the_other() {
     shop.finish();
     assert_eq!(&*shop.running["a"], "a0");
     shop.write(&[1, 1, 0]);
+    shop.finish();
+    shop.check();
+}
+
+#[test]
+fn a_pair_is_tried_together_when_a_rejected_half_returns_after_a_failed_check() {
+    let mut shop = Shop::open();
+    shop.has_pair = true;
+    for values in [
+        [1, 0, 0],
+        [FAILS_CHECK, 0, 0],
+        [FAILS_CHECK, 1, 0],
+        [1, 1, 0],
+    ] {
+        shop.write(&values);
+        shop.finish();
+    }
     shop.finish();
     shop.check();
 }

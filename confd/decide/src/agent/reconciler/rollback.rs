@@ -151,19 +151,17 @@ impl Reconciler {
 
     /// Rejected units may be valid beside the settings that the service has just accepted.
     pub(super) fn note_new_settings(&mut self, manifest: &Manifest) {
-        let rejected = self
-            .units
-            .values()
-            .filter(|unit| unit.is_rejected(manifest));
-        let rejected = rejected.count();
+        let units = self.units.iter();
+        let rejected = units.filter(|(_, unit)| unit.is_rejected(manifest) && !unit.has_crashed());
+        let rejected: BTreeSet<&String> = rejected.map(|(name, _)| name).collect();
         let is_news = |unit: &Unit| {
             let is_change = self.pass.purpose == Purpose::Change;
             unit.brings_settings(manifest) || (is_change && unit.overcomes_rejection(manifest))
         };
         let is_search = matches!(self.pass.purpose, Purpose::Half | Purpose::Together);
-        let is_new = rejected > 0
+        let is_new = !rejected.is_empty()
             && !is_search
             && (self.members()).any(|(_, unit)| unit.is_accepted() && is_news(unit));
-        self.search.note_pass(rejected, is_new);
+        self.search.note_pass(&rejected, is_new);
     }
 }

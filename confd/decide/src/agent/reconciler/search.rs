@@ -1,10 +1,10 @@
 //! Finds the bad change among those that a service has rejected together. Each turn is a pass of its own, so a change of instances
 //! waits for at most one of them.
 //!
-//! The suspects are tried in halves. Before that, a new rejection is tried together with the earlier ones, because a certificate that
-//! has failed beside the old key is valid with the new one.
+//! The suspects are tried in halves. The rejected units are also tried together, because a certificate that has failed beside the
+//! old key is valid with the new one. That happens at once after a new rejection, and otherwise at the next retry.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::Members;
@@ -19,6 +19,8 @@ pub(super) struct Search {
     /// The next group is known to fail: it just has, or its other half has passed.
     is_next_bad: bool,
     together: Together,
+    /// The units that were tried together last, and have been rejected ever since.
+    tried: BTreeSet<String>,
     /// The time between two turns. It is as long as the last rejection took, or longer than the service took to exit.
     pub(super) pause: Duration,
 }
@@ -26,11 +28,9 @@ pub(super) struct Search {
 /// When all rejected units are tried together.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum Together {
-    /// No pass has ended yet. The previous run may have ended before it could try that.
     #[default]
-    Unknown,
     NotDue,
-    /// The program's other settings have changed. Units that have ended the service take no part.
+    /// They have not been, or the program's other settings have changed. Units that have ended the service take no part.
     AtRetry,
     NextTurn,
 }
@@ -47,13 +47,14 @@ impl Search {
         }
     }
 
-    /// A pass has ended with this many rejected units.
-    pub(super) fn note_pass(&mut self, rejected: usize, has_new_settings: bool) {
+    /// A pass has ended with these rejected units, none of which has ended the service.
+    pub(super) fn note_pass(&mut self, rejected: &BTreeSet<&String>, has_new_settings: bool) {
+        self.tried.retain(|name| rejected.contains(name));
+        let is_untried = rejected.len() > self.tried.len().max(1);
         self.together = match self.together {
             Together::NextTurn => Together::NextTurn,
-            Together::Unknown if rejected > 1 => Together::AtRetry,
-            Together::AtRetry if rejected > 0 => Together::AtRetry,
-            _ if has_new_settings => Together::AtRetry,
+            Together::AtRetry if !rejected.is_empty() => Together::AtRetry,
+            _ if is_untried || has_new_settings => Together::AtRetry,
             _ => Together::NotDue,
         };
     }
@@ -71,7 +72,8 @@ impl Search {
         if self.together == Together::NextTurn {
             self.together = Together::NotDue;
             let rejected = units.iter().filter(|(_, unit)| unit.is_rejected(manifest));
-            let members = rejected.map(|(name, _)| (name.clone(), Role::Offer));
+            self.tried = rejected.map(|(name, _)| name.clone()).collect();
+            let members = self.tried.iter().map(|name| (name.clone(), Role::Offer));
             return Some((Purpose::Together, members.collect()));
         }
         loop {
@@ -105,21 +107,21 @@ impl Search {
         units: &BTreeMap<String, Unit>,
         manifest: &Manifest,
     ) -> (Purpose, Members) {
-        let has_offer = members.values().any(|role| *role == Role::Offer);
-        let mut purpose = Purpose::Retry;
-        for (name, _) in units
+        if self.together != Together::AtRetry {
+            return (Purpose::Retry, members);
+        }
+        let owed = units
             .iter()
-            .filter(|(_, unit)| self.is_owed(unit, manifest))
-        {
-            members.insert(name.clone(), Role::Offer);
-            // Each of them has failed alone already.
-            if !has_offer {
-                purpose = Purpose::Together;
-            }
+            .filter(|(_, unit)| self.is_owed(unit, manifest));
+        self.tried = owed.map(|(name, _)| name.clone()).collect();
+        self.together = Together::NotDue;
+        let has_offer = members.values().any(|role| *role == Role::Offer);
+        members.extend(self.tried.iter().map(|name| (name.clone(), Role::Offer)));
+        // Without another offer, each of them has failed alone already.
+        if has_offer || self.tried.is_empty() {
+            (Purpose::Retry, members)
+        } else {
+            (Purpose::Together, members)
         }
-        if self.together == Together::AtRetry {
-            self.together = Together::NotDue;
-        }
-        (purpose, members)
     }
 }

@@ -237,8 +237,9 @@ impl Unit {
 
     /// The last two candidates, if the file in place must go, may have been edited, or has a reload due.
     fn earlier_file(&self, record: &Record) -> Option<(Candidate, ContentHash)> {
-        // The previous run has ended in the middle of an attempt.
+        // The previous run has ended in the middle of an attempt. A file that the next pass deletes needs no copy.
         let is_unknown = self.file.is_none()
+            && !self.is_vanishing()
             && record.has_rejection()
             && self.history.find(record.basis).is_none();
         let is_unwanted = self.part.is_unwanted || record.applied == record.bad;
