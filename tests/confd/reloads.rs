@@ -3,6 +3,7 @@
 
 mod runtime;
 mod server_names;
+mod several_files;
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};

@@ -11,19 +11,24 @@ impl Balanced {
         std::fs::read_to_string(&self.file).unwrap()
     }
 
-    /// Waits until haproxy has exactly these servers. A `-` marks one in maintenance.
     #[track_caller]
     fn has_servers(&self, expected: &str) {
-        wait::until(expected, wait::LONG, || {
-            let states = server_states(&self.file.with_file_name("admin.sock"))?;
-            let names = states.iter().map(|(name, state)| {
-                let mark = if state.is_in_maintenance { "-" } else { "" };
-                format!("{}{mark}", name.trim_start_matches("shop/"))
-            });
-            let found = names.collect::<Vec<_>>().join(" ");
-            (found == expected).then_some(()).ok_or(found)
-        });
+        has_servers(&self.file.with_file_name("admin.sock"), expected);
     }
+}
+
+/// Waits until haproxy has exactly these servers. A `-` marks one in maintenance.
+#[track_caller]
+pub(super) fn has_servers(socket: &std::path::Path, expected: &str) {
+    wait::until(expected, wait::LONG, || {
+        let states = server_states(socket)?;
+        let names = states.iter().map(|(name, state)| {
+            let mark = if state.is_in_maintenance { "-" } else { "" };
+            format!("{}{mark}", name.trim_start_matches("shop/"))
+        });
+        let found = names.collect::<Vec<_>>().join(" ");
+        (found == expected).then_some(()).ok_or(found)
+    });
 }
 
 #[test]
