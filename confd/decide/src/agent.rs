@@ -1,5 +1,5 @@
 //! Pure: The agent's state machine. It decides when to render, check, replace and reload each resource.
-//! It uses no files, processes, templates or clock: `daemon/run.rs` performs its effects.
+//! It uses no files, processes, templates or clock: `confd/daemon/src/daemon/run.rs` performs its effects.
 //!
 //! `programs.rs` says which files belong to one program, and `reconciler.rs` runs the passes of each program. `unit.rs` takes one
 //! resource through its steps, and `queue.rs` limits how many of those run at a time.

@@ -4,7 +4,7 @@
 //! A search first looks for a file that passes: without the routes that changed since the last good file, else without
 //! any. It then admits those routes again, and halves each group that fails. One new bad route takes two checks. The
 //! first file that passes decides the [`Form`]; if several routes are found, each is then tried in the milder forms.
-//! `agent/unit/routes.rs` runs the checks, and `render/left_out.rs` renders the result.
+//! `agent/unit/routes.rs` runs the checks, and `confd/templates/src/render/left_out.rs` renders the result.
 //!
 //! The search is needed because a check's message has no common format. It only checks, because reloading trial files
 //! would interrupt the good routes.

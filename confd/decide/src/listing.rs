@@ -1,5 +1,5 @@
 //! Pure: What a user's file does with the instances that its template has read: which it still offers to a proxy, and which
-//! it keeps although they have gone. `daemon/announce/listings.rs` adds the requests in flight, and publishes the result.
+//! it keeps although they have gone. `confd/daemon/src/daemon/announce/listings.rs` adds the requests in flight, and publishes the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -2,7 +2,7 @@
 //!
 //! After a reboot, the engine gives these addresses to other containers before confd runs. So they are overwritten in the
 //! file's text. A render would need the store or saved keys, a valid template and the network, and could leave an upstream
-//! without a server, on which nginx does not start. `daemon/run/addresses.rs` collects the addresses.
+//! without a server, on which nginx does not start. `confd/daemon/src/daemon/run/addresses.rs` collects the addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

@@ -54,7 +54,7 @@ pub struct Resource {
     pub name: String,
     /// Template, relative to the template directory.
     pub src: String,
-    /// Template language; `None` derives it from the file extension or, in TOML, the content (`settings/language.rs`).
+    /// Template language; `None` derives it from the file extension or, in TOML, the content (`confd/daemon/src/settings/language.rs`).
     pub engine: Option<EngineName>,
     /// Absolute path of the file to write. For a set, the first file, which also identifies the set in the manifest.
     pub dest: PathBuf,

@@ -1,6 +1,6 @@
 //! Pure: The format of `inputs.json`, which keeps the accepted inputs of the rendered files for the next start.
 //!
-//! Each resource's text and each key is stored once, however many files have it. `daemon/run/saved_inputs.rs` writes the file.
+//! Each resource's text and each key is stored once, however many files have it. `confd/daemon/src/daemon/run/saved_inputs.rs` writes the file.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

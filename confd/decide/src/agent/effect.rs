@@ -1,5 +1,5 @@
 //! Pure: The orders of the agent's state machine.
-//! `daemon/run/jobs.rs` performs them.
+//! `confd/daemon/src/daemon/run/jobs.rs` performs them.
 
 use std::sync::Arc;
 

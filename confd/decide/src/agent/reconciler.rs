@@ -5,7 +5,7 @@
 //!                      └───────────── rejected: step back ◄────────────┘
 //! ```
 //! This file says when a pass starts and which units take part. `pass.rs` moves them through its stages, `rollback.rs` handles a
-//! rejection, and `search.rs` finds the bad change in later passes. Under `--exec`, `trial.rs` delays the acceptance.
+//! rejection, and `search.rs` finds the bad change in later passes. Under `--exec`, `trial.rs` takes the acceptance back after an exit.
 
 mod pass;
 mod rollback;

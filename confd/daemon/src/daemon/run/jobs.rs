@@ -1,7 +1,7 @@
 //! Runs the machine's effects without blocking the agent's task, and collects their results.
 //!
-//! Templates and file operations use the blocking pool; commands and drivers are spawned as tasks. Each pass keeps the
-//! version of the resource that it started with. `steps.rs` and `servers.rs` have one method per effect, and `log.rs` logs the results.
+//! Slow templates and file operations use the blocking pool; commands and drivers are spawned as tasks. Each pass keeps the
+//! version of the resource that it started with. `steps.rs`, `checks.rs` and `servers.rs` have one method per effect, and `log.rs` logs the results.
 
 mod checks;
 mod log;

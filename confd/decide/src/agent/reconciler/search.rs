@@ -2,7 +2,7 @@
 //! waits for at most one of them.
 //!
 //! The suspects are tried in halves. The rejected units are also tried together, because a certificate that has failed beside the
-//! old key is valid with the new one. That happens at once after a new rejection, and otherwise at the next retry.
+//! old key is valid with the new one. That is the next turn after a new rejection, and otherwise part of the next retry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

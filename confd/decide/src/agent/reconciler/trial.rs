@@ -1,4 +1,4 @@
-//! Under `--exec`, a change counts as accepted only when the service has outlived it. No pass waits for that: an exit takes the
+//! Under `--exec`, a change is safe only when the service has outlived it. Its pass accepts it without waiting: an exit takes the
 //! acceptance back, and is then a rejection like any other.
 //! ```text
 //!   applied ─ exit ─► without the newest settings ─ exit ─► without any change ─ exit ─► applied again, later

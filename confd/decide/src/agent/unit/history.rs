@@ -1,6 +1,6 @@
 //! The history of a file: the inputs of the file in place, and of the files that a rollback may return to.
 //!
-//! The keys are a reference to an immutable snapshot. `daemon/run/saved_inputs.rs` saves them for the next start.
+//! The keys are a reference to an immutable snapshot. `confd/daemon/src/daemon/run/saved_inputs.rs` saves them for the next start.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
