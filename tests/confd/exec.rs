@@ -18,10 +18,15 @@ const PROGRAM: &str = "cd \"$1\"\nload() {\n  [ \"$2\" = env ] || . out/app\n  \
 const TEMPLATE: &str = "N={{ getv(key='/n') }}\n";
 
 fn agent(fixture: &Fixture, reads: &str) -> Agent {
+    agent_of(MUSTER, fixture, reads)
+}
+
+fn agent_of(binary: &str, fixture: &Fixture, reads: &str) -> Agent {
     fixture.confdir.write("program", PROGRAM);
     let folder = fixture.confdir.path().display();
     let command = format!("sh {folder}/program {folder} {reads}");
-    let agent = fixture.agent().with(&["--exec", &command]);
+    let agent = Agent::confd(binary, fixture.confdir.path(), &fixture.store.endpoint());
+    let agent = agent.with(&["--exec", &command]);
     match reads {
         "env" => agent.with(&["--exec-env", &format!("{folder}/out/app")]),
         _ => agent.with(&["--exec-signal", "USR1"]),
@@ -279,6 +284,38 @@ fn a_program_starts_on_its_last_good_file() {
     fixture.put("/n", "2");
     runs_with(&fixture, "2", wait::LONG);
     agent.stop();
+}
+
+#[test]
+fn a_monitoring_period_of_the_last_release_goes_on() {
+    let earlier = std::env::var("MUSTER_EARLIER").expect("`make upgrade-fleet` sets it");
+    let fixture = Fixture::new(muster());
+    let is_monitored = |expected: bool| {
+        wait::until("the state", wait::LONG, || {
+            let state = std::fs::read_to_string(fixture.confdir.path().join("state/state.json"));
+            let state = state.map_err(|error| error.to_string())?;
+            let is_expected = state.contains("\"unproven\": {") == expected;
+            is_expected.then_some(()).ok_or(state)
+        });
+    };
+    fixture.confdir.add("app", "/n", TEMPLATE, "");
+    fixture.put("/n", "1");
+    let mut old = agent_of(&earlier, &fixture, "env").started();
+    agents_show(&fixture, "current");
+    is_monitored(false);
+    fixture.put("/n", "2");
+    runs_with(&fixture, "2", wait::LONG);
+    is_monitored(true);
+    old.stop();
+
+    let new = agent(&fixture, "env");
+    let failing = PROGRAM.replace("*[a-z]*", "2");
+    fixture.confdir.write("program", &failing);
+    let mut new = new.started();
+    exits(&fixture, 1);
+    runs_with(&fixture, "1", wait::LONG);
+    agents_show(&fixture, "rolled-back");
+    new.stop();
 }
 
 #[test]
