@@ -484,3 +484,45 @@ fn a_restart_of_confd_releases_nothing(proxy: &'static Proxy) {
     site.fixture.put("/allow/admin.example.org", OFFICE);
     site.answers("admin.example.org/", 403);
 }
+
+/// The accepted inputs of the first file have no instance, because its only one waits.
+#[test]
+fn a_restart_does_not_release_the_first_instance_of_a_file() {
+    const SERVERS: &str =
+        "{% for instance in services(name=NAME) %}{{ instance.port }}{% endfor %}\n";
+    const RELOAD: &str = "reload_cmd: 'true'";
+    for is_for_each in [false, true] {
+        let fixture = Fixture::new(muster());
+        let confdir = &fixture.confdir;
+        confdir.add("allow", "/proxy/", SETTING, RELOAD);
+        if is_for_each {
+            let dest = confdir.output("{{name}}");
+            let resource = format!(
+                "src: site.tera\ndest: {}\nfor_each: /services\nkeys: ['/services/{{{{name}}}}/']\n{RELOAD}\n",
+                dest.display()
+            );
+            confdir.write("conf.d/site.yaml", &resource);
+            confdir.write("templates/site.tera", &SERVERS.replace("NAME", "vars.each"));
+            register(&fixture, "web", &json!({}));
+        } else {
+            let template = SERVERS.replace("NAME", "'admin'");
+            confdir.add("admin", "/services/", &template, RELOAD);
+        }
+        fixture.put("/proxy/timeout", "1");
+        let mut confd = fixture.agent().started();
+        confd.process().wait_line("reloaded", wait::LONG);
+        fixture.put("/proxy/timeout", "soon");
+        confd.process().wait_line("soon", wait::LONG);
+        let key = register(&fixture, "admin", &json!({}));
+        let waits = format!("waits until the error of allow is fixed: {key}");
+        confd.process().wait_line(&waits, wait::LONG);
+        confd.stop();
+        confd.start().wait_line(&waits, wait::LONG / 4);
+        assert_eq!(confdir.rendered("admin").as_deref(), Some("\n"));
+
+        fixture.put("/proxy/timeout", "2");
+        let port = key.trim_start_matches("/services/admin/admin");
+        confdir.becomes("admin", &format!("{port}\n"));
+        confd.stop();
+    }
+}

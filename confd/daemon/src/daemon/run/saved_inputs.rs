@@ -14,7 +14,7 @@ use confd_decide::reader::Reader;
 use confd_decide::saved_inputs::InputsFile;
 use confd_deliver::saved_file::SavedFile;
 use confd_templates::render::redact::is_instance;
-use store_client::mirror::{Change, Event, KeyRange};
+use store_client::mirror::{Change, Event, KeyRange, Snapshot};
 use tokio::time::Instant;
 
 use super::instances::expand_item;
@@ -140,7 +140,8 @@ impl Runner {
         else {
             return;
         };
-        let inputs = needed(self.machine.saved_inputs(), &self.config, &refused);
+        let keys = self.machine.snapshot().cloned().unwrap_or_default();
+        let inputs = needed(self.machine.saved_inputs(), &keys, &self.config, &refused);
         let is_empty = inputs.files.is_empty();
         if !(is_empty && saver.was_empty) {
             let manifest = Arc::new(self.machine.manifest().clone());
@@ -173,7 +174,12 @@ fn is_still_wanted(name: &str, saved: &CompiledResource, loaded: &CompiledResour
     }
 }
 
-fn needed(mut inputs: SavedInputs, config: &Config, refused: &[KeyRange]) -> SavedInputs {
+fn needed(
+    mut inputs: SavedInputs,
+    keys: &Snapshot,
+    config: &Config,
+    refused: &[KeyRange],
+) -> SavedInputs {
     inputs.files.retain(|_, file| {
         let mut versions = file
             .accepted
@@ -184,7 +190,7 @@ fn needed(mut inputs: SavedInputs, config: &Config, refused: &[KeyRange]) -> Sav
                 || refused.iter().any(|range| resource.scope().overlaps(range))
         })
     });
-    // One file stands for all of its `for_each`.
+    // The files of a `for_each` have one reader, and are saved together.
     let mut families: BTreeMap<String, (Reader, bool)> = BTreeMap::new();
     let family = |name: &String, file: &FileInputs| {
         let owner = file
@@ -193,11 +199,20 @@ fn needed(mut inputs: SavedInputs, config: &Config, refused: &[KeyRange]) -> Sav
             .and_then(|last| last.version.resource.expanded_from.as_ref());
         owner.map_or(name, |owner| &owner.resource).clone()
     };
+    let mut last_view = None;
     for (name, file) in &inputs.files {
-        if let Some(last) = file.accepted.last() {
-            let describe = || (Reader::of(&last.version.resource), last.has_instances());
-            families.entry(family(name, file)).or_insert_with(describe);
+        let Some(last) = file.accepted.last() else {
+            continue;
+        };
+        let (resource, family) = (&last.version.resource, family(name, file));
+        let view = Some((family.clone(), resource.scope()));
+        let entry = families.entry(family);
+        let (_, follows) = entry.or_insert_with(|| (Reader::of(resource), false));
+        if !*follows && view != last_view {
+            // The accepted keys lack the instances that wait, and a restart must not release those.
+            *follows = last.has_instances() || last.finds_instances_in(keys);
         }
+        last_view = view;
     }
     let has_exec = config.child.is_some() && config.built_in.is_none();
     let following: Vec<&Reader> = families

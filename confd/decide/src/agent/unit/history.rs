@@ -30,7 +30,11 @@ pub struct Accepted {
 
 impl Accepted {
     pub fn has_instances(&self) -> bool {
-        has_instances(&self.keys, &self.version.resource.scope())
+        self.finds_instances_in(&self.keys)
+    }
+
+    pub fn finds_instances_in(&self, keys: &Snapshot) -> bool {
+        has_instances(keys, &self.version.resource.scope())
     }
 
     pub(super) fn inputs(&self) -> Inputs<'_> {
