@@ -442,7 +442,7 @@ impl Runner {
                 ranges = ranges.len(),
                 "configuration loaded"
             );
-            if inputs.is_empty() {
+            if inputs.is_empty() && self.instances.bases().next().is_none() {
                 let folder = self.config.confdir.join("conf.d");
                 tracing::warn!(folder = %folder.display(), "nothing to do: this folder contains no resources");
             }
