@@ -208,9 +208,10 @@ impl Shop {
         let mut read = self.files.clone();
         read.retain(|file, _| !self.is_separate || file == name);
         let mut texts = read.values();
-        if texts.any(|text| self.poison.contains(&**text))
-            || (self.has_pair && self.files["a"][1..] != self.files["b"][1..])
-        {
+        if let Some(text) = texts.find(|text| self.poison.contains(&***text)) {
+            return Err(fault(&format!("refused {text}")));
+        }
+        if self.has_pair && self.files["a"][1..] != self.files["b"][1..] {
             return Err(fault("refused"));
         }
         self.running.extend(read);
@@ -311,6 +312,22 @@ fn a_pair_is_tried_together_when_a_rejected_half_returns_after_a_failed_check() 
     }
     shop.finish();
     shop.check();
+}
+
+#[test]
+fn older_errors_of_other_files_do_not_block_a_pair() {
+    let mut shop = Shop::with(&["a", "b", "c", "d", "e"], &["check", "shared"]);
+    shop.has_pair = true;
+    shop.poison = ["c1", "d1", "e1"].map(str::to_owned).into();
+    for name in ["d", "c", "e", "b", "a"] {
+        shop.put([(name, 1)]);
+        shop.finish();
+    }
+    shop.check();
+    for name in ["c", "d", "e"] {
+        let report = format!("{:?}", shop.agent.reports()[name]);
+        assert!(report.contains(&format!("refused {name}1")), "{report}");
+    }
 }
 
 #[test]

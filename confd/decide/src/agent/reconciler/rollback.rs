@@ -8,7 +8,7 @@
 //!
 //! If the service accepts the step back, one of those units is the cause. `search.rs` finds out which.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::Reconciler;
@@ -110,9 +110,11 @@ impl Reconciler {
                 took.min(super::RETRY_MAX)
             };
         }
+        // Each of those has an error of its own, and this one may be another's.
+        let keeps_error = self.pass.purpose == Purpose::Together && !has_exited;
         self.drive_members(context, |unit, context| {
             if unit.undone().is_some() {
-                unit.report_rollback(first, context);
+                unit.report_rollback(first, keeps_error, context);
             }
         });
     }
@@ -152,8 +154,8 @@ impl Reconciler {
     /// Rejected units may be valid beside the settings that the service has just accepted.
     pub(super) fn note_new_settings(&mut self, manifest: &Manifest) {
         let units = self.units.iter();
-        let rejected = units.filter(|(_, unit)| unit.is_rejected(manifest) && !unit.has_crashed());
-        let rejected: BTreeSet<&String> = rejected.map(|(name, _)| name).collect();
+        let rejected = units.filter(|(_, unit)| unit.is_rejected(manifest));
+        let rejected: BTreeMap<&String, &Unit> = rejected.collect();
         let is_news = |unit: &Unit| {
             let is_change = self.pass.purpose == Purpose::Change;
             unit.brings_settings(manifest) || (is_change && unit.overcomes_rejection(manifest))

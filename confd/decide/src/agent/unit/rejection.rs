@@ -372,7 +372,12 @@ impl Unit {
     }
 
     /// Shows the rollback, which the service has accepted.
-    pub(crate) fn report_rollback(&mut self, failure: &Failure, context: &Context<'_>) {
+    pub(crate) fn report_rollback(
+        &mut self,
+        failure: &Failure,
+        keeps_error: bool,
+        context: &Context<'_>,
+    ) {
         let Failure { step, mut fault } = failure.clone();
         let candidate = self.file.as_ref().map(|file| file.candidate);
         fault.message += &match candidate {
@@ -387,7 +392,7 @@ impl Unit {
         self.status.counts.rolled_back += 1;
         // Otherwise the status keeps the error of the current inputs.
         let is_marked = self.part.undone.is_some_and(|undone| undone.is_marked);
-        if is_marked || self.resource().deleted || self.status.stale.is_none() {
+        if (is_marked && !keeps_error) || self.resource().deleted || self.status.stale.is_none() {
             self.status.mark_stale(context.now, step, fault);
         }
     }
