@@ -79,14 +79,15 @@ fn sound_fleets_keep_every_promise() {
 }
 
 /// In the first two worlds, a name of `for_each` returns during an error. In the next four, a fallback meets a restart or an
-/// exit. In the others, the halves of a pair are rejected at different times.
+/// exit. In the next four, the halves of a pair are rejected at different times. In the last, a name returns before the proxy has
+/// heard of its removal.
 #[test]
 fn the_rare_worlds_of_proxies_pass() {
     let options = Options {
         proxies: true,
         ..Options::default()
     };
-    for seed in [171, 356, 197, 248, 266, 432, 375, 402, 418] {
+    for seed in [171, 356, 197, 248, 266, 432, 375, 402, 418, 578, 562] {
         let violation = run(seed, options).violation;
         assert_eq!(violation, None, "simulate --seed {seed} --proxies");
     }

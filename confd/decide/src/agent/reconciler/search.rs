@@ -94,9 +94,12 @@ impl Search {
             self.note_tried(rejected.map(|(name, _)| name));
             let is_older = |name: &&String| first.as_ref().is_some_and(|first| first != *name);
             let group: Vec<&String> = self.tried.iter().skip_while(is_older).collect();
-            self.together = match group.len() {
-                0..=2 => Together::NotDue,
-                count => Together::NextTurn(Some(group[count / 2].clone())),
+            // Each further turn may end the service again.
+            let has_crashed = group.iter().any(|name| units[*name].has_crashed());
+            self.together = if group.len() > 2 && !has_crashed {
+                Together::NextTurn(Some(group[group.len() / 2].clone()))
+            } else {
+                Together::NotDue
             };
             if !group.is_empty() {
                 let members = group.into_iter().map(|name| (name.clone(), Role::Offer));

@@ -8,7 +8,7 @@ use confd_templates::render::hash::ContentHash;
 use confd_templates::render::tree::Scope;
 use store_client::mirror::Snapshot;
 
-use super::{Setback, Unit};
+use super::{Candidate, Setback, Unit};
 use crate::agent::{Context, Fault, LoadedResource, Step};
 use crate::held_back::has_instances;
 use crate::reader::Reader;
@@ -180,6 +180,14 @@ impl Unit {
         };
         if loaded.resource.deleted && !self.resource().deleted {
             self.retire(context);
+        }
+        // The name has returned. What is in place is the removal of its file, of which there is no copy for a rollback.
+        if self.resource().is_removed()
+            && !loaded.resource.deleted
+            && self.has_current()
+            && let Some(file) = &mut self.file
+        {
+            file.candidate = Candidate::NoFile;
         }
         let versions = &mut self.versions;
         if versions.pending.as_ref().map(|new| new.version) == Some(loaded.version) {
