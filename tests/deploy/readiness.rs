@@ -115,4 +115,14 @@ configs:
         state["Health"]["Status"] == "starting" || docker(&["version"]).contains("Podman"),
         "{state}"
     );
+
+    // Without the command, the registrator runs the check.
+    site.compose("VERSION=v3 up --detach");
+    site.await_only("v3");
+    let (container, route) = (site.containers().remove(0), format!("{}.test", site.name));
+    for subject in [&container, &route] {
+        let words = ["explain", subject, "--node", &site.host().name];
+        let explained = site.host().try_run(&words).unwrap();
+        assert!(!explained.contains("not passed"), "{explained}");
+    }
 }

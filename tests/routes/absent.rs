@@ -61,7 +61,11 @@ fn explain_names_the_reason_why_a_labelled_container_gets_no_requests() {
     let _both = [health("slow", "1h"), health("ill", "100ms")];
     explains(
         "slow",
-        &["ok label", "FAILED container", "has not passed yet"],
+        &[
+            "ok label",
+            "FAILED container",
+            "has not passed yet; the engine runs it every 1h",
+        ],
     );
     explains(
         "ill",

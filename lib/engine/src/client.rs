@@ -137,8 +137,14 @@ impl Client {
 
     /// Runs a command with `/bin/sh` in a container, and returns its exit status; `None` if it has not ended.
     pub async fn shell(&self, id: &str, command: &str) -> Result<Option<i64>, Error> {
+        self.run(id, ["/bin/sh", "-c", command].map(str::to_owned).into())
+            .await
+    }
+
+    /// The same for a program and its arguments.
+    pub async fn run(&self, id: &str, words: Vec<String>) -> Result<Option<i64>, Error> {
         let request = ExecConfig {
-            cmd: Some(["/bin/sh", "-c", command].map(str::to_owned).into()),
+            cmd: Some(words),
             attach_stdout: Some(true),
             attach_stderr: Some(true),
             ..ExecConfig::default()

@@ -503,6 +503,15 @@ impl EventLoop {
                         .await;
                 });
             }
+            Effect::CheckEarly { token, request } => {
+                let (engine, inputs) = (self.engine.clone(), self.inputs.clone());
+                tokio::spawn(async move {
+                    let result = probe::run_early(&engine, &request).await;
+                    let id = request.container.id;
+                    // Fails only during shutdown.
+                    let _ = inputs.send(Input::CheckedEarly { token, id, result }).await;
+                });
+            }
             // Only the status would show the result.
             Effect::CheckPorts { .. } if !self.has_statuses => {}
             Effect::CheckPorts { token, check } => {

@@ -12,6 +12,7 @@ mod compact_evaluation;
 mod damping;
 mod decision;
 mod definitions;
+mod early_check;
 mod effect;
 mod evidence;
 mod expectation;
@@ -41,9 +42,12 @@ use std::sync::Arc;
 use catalog::report::{ClaimFailure, Ending};
 use store_client::backoff::Backoff;
 
-pub use effect::{CheckedPort, Effect, Level, NameRequest, Note, PortCheck, RegistryRequest};
+pub use effect::{
+    CheckedPort, EarlyRequest, Effect, Level, NameRequest, Note, PortCheck, RegistryRequest,
+};
 pub use input::{
-    Action, DeadPort, Event, Input, Inspected, NameInput, Now, Recalled, Restricted, Summary, Token,
+    Action, DeadPort, EarlyResult, Event, Input, Inspected, NameInput, Now, Recalled, Restricted,
+    Summary, Token,
 };
 
 use crate::decide::latency::Latency;
@@ -309,6 +313,9 @@ impl Agent {
                 instance,
                 result,
             } => self.on_probed(now, token, &instance, result, effects),
+            Input::CheckedEarly { token, id, result } => {
+                self.on_checked_early(now, token, &id, result, effects);
+            }
             Input::Tick => self.tick(now, effects),
         }
         self.follow_definitions(now, effects);
@@ -484,6 +491,7 @@ impl Agent {
                     .map(|health| *health = Health::Starting);
                 tracked.started_nanos = live.then_some(event.time_nanos);
                 if reset.is_some() {
+                    tracked.early_check = None;
                     self.evaluate(now, id, effects);
                 }
                 self.queue_inspection(id, Change::Process);

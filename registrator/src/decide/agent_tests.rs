@@ -15,6 +15,9 @@ use crate::rules::container::{Container, Network, NetworkMode, Port, Run};
 use crate::rules::desired::evaluate;
 
 #[cfg(test)]
+#[path = "agent_early_checks.rs"]
+mod early_checks;
+#[cfg(test)]
 #[path = "agent_early_probes.rs"]
 mod early_probes;
 #[cfg(test)]
@@ -147,6 +150,12 @@ impl Transcript {
                             .insert(*token, format!("probe {}", check.instance)),
                     );
                 }
+                Effect::CheckEarly { token, request } => {
+                    drop(
+                        self.open
+                            .insert(*token, format!("early {}", request.container.id)),
+                    );
+                }
                 Effect::Registry(RegistryRequest::ListKeys)
                 | Effect::Registry(RegistryRequest::Reload)
                 | Effect::Registry(RegistryRequest::Name(_))
@@ -186,7 +195,7 @@ impl Transcript {
                 reason: text(),
             },
             // found a [on=b] [exposes=81] [host] [stopped|paused|restarting] [started=5] [name=x] [noport] [stop=3] [timeout=2]
-            // [health=starting|healthy|unhealthy] [label=name=value] [process=7]
+            // [health=starting|healthy|unhealthy] [label=name=value] [process=7] [interval=45000]
             "found" => {
                 let mut container = web(rest[0], 0);
                 for word in &rest[1..] {
@@ -206,6 +215,14 @@ impl Transcript {
                         ("health", "starting") => container.health = Some(Health::Starting),
                         ("health", "healthy") => container.health = Some(Health::Healthy),
                         ("health", "unhealthy") => container.health = Some(Health::Unhealthy),
+                        ("interval", ms) => {
+                            container.setup.pending_check =
+                                Some(crate::rules::setup::HealthCheck {
+                                    command: Vec::new(),
+                                    interval: std::time::Duration::from_millis(ms.parse().unwrap()),
+                                    timeout: std::time::Duration::MAX,
+                                });
+                        }
                         ("label", label) => {
                             let (name, value) = label.split_once('=').unwrap();
                             container.labels.insert(name.into(), value.into());
@@ -298,6 +315,17 @@ impl Transcript {
                 result: match &rest[1..] {
                     ["ok"] => Ok(()),
                     why => Err(why.join(" ")),
+                },
+            },
+            // early <container> passed|failed|closed, early <container> <refusal>
+            "early" => Input::CheckedEarly {
+                token: self.answer_to(&format!("early {}", rest[0])),
+                id: rest[0].to_owned(),
+                result: match &rest[1..] {
+                    ["passed"] => EarlyResult::Passed,
+                    ["failed"] => EarlyResult::Failed,
+                    ["closed"] => EarlyResult::NotListening,
+                    why => EarlyResult::Refused(why.join(" ")),
                 },
             },
             "on-lease" => Input::LeaseKeys(rest.iter().map(|key| (*key).to_owned()).collect()),

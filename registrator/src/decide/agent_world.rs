@@ -181,6 +181,7 @@ impl World {
             Effect::Note(_)
             | Effect::Probe { .. }
             | Effect::CheckPorts { .. }
+            | Effect::CheckEarly { .. }
             | Effect::FindListener { .. }
             | Effect::Registry(RegistryRequest::Name(_)) => {}
         }

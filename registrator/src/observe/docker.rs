@@ -294,6 +294,13 @@ impl Engine {
         }
     }
 
+    /// Runs a program in a container, and returns whether it has exited with 0. Fails if the engine does not run it to its end.
+    pub(crate) async fn run(&self, id: &str, words: Vec<String>) -> Result<bool, String> {
+        let response = self.call(async |client| client.run(id, words).await).await;
+        let status = response.map_err(|failure| failure.reason)?;
+        Ok(status == Some(0))
+    }
+
     /// Lists the containers.
     pub(crate) async fn list_now(&self) -> Result<Vec<Summary>, String> {
         let services = self.read_services().into_iter().map(|service| Summary {

@@ -2,6 +2,7 @@
 //! so the application sees no connection while it works.
 
 use std::io::ErrorKind;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use tokio::net::TcpStream;
@@ -9,9 +10,38 @@ use tokio::time::timeout;
 
 use crate::decide::agent::{DeadPort, PortCheck};
 use crate::rules::advice::dead_port_cause;
+use crate::rules::container::Container;
 use crate::system::listening::tcp_listeners;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// 500 ms: a container on this host accepts or refuses at once.
+const LOCAL_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Whether the container listens on this port; `None` if it can be neither seen nor reached. Tries the registered address last,
+/// because the engine accepts connections to a published port before the container does.
+pub(crate) async fn listens(
+    container: &Container,
+    port: u16,
+    registered: SocketAddr,
+) -> Option<bool> {
+    let process = container.process.clone();
+    let listeners = tokio::task::spawn_blocking(move || tcp_listeners(&process?));
+    if let Ok(Some(all)) = listeners.await {
+        let is_open =
+            |at: &SocketAddr| at.port() == port && (!at.ip().is_loopback() || *at == registered);
+        return Some(all.iter().any(is_open));
+    }
+    let own = container.networks.iter().find_map(|network| network.v4);
+    let own = own.map(|address| SocketAddr::new(IpAddr::V4(address), port));
+    for address in own.into_iter().chain([registered]) {
+        match timeout(LOCAL_TIMEOUT, TcpStream::connect(address)).await {
+            Ok(Ok(_)) => return Some(true),
+            Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => return Some(false),
+            Ok(Err(_)) | Err(_) => {}
+        }
+    }
+    None
+}
 
 /// Whether other hosts or containers can connect to one of these ports. `None` if the sockets of the process are not visible.
 pub(crate) async fn has_listener(process: String, ports: Vec<u16>) -> Option<bool> {

@@ -11,10 +11,12 @@ use hyper::http::{request, response};
 use hyper::{Request, StatusCode};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use url::{Position, Url};
 
+use crate::decide::agent::{EarlyRequest, EarlyResult};
 use crate::observe::docker::Engine;
+use crate::observe::ports::listens;
 use crate::rules::check::{Check, CheckSpec, Probe, ProbeOptions};
 
 /// 10 requests for one probe that follows redirects, as in Go's HTTP client, which Traefik uses.
@@ -36,6 +38,25 @@ pub(crate) async fn run(engine: &Engine, check: &Check) -> Result<(), String> {
         }
     };
     within_timeout(&check.spec, response).await
+}
+
+/// Runs a container's `HEALTHCHECK` once the container listens. Before that, the check might reach the temporary server of a
+/// database's set-up. A slow check is awaited, because the engine cannot end it.
+pub(crate) async fn run_early(engine: &Engine, request: &EarlyRequest) -> EarlyResult {
+    let mut is_closed = !request.ports.is_empty();
+    for (port, registered) in &request.ports {
+        is_closed =
+            is_closed && listens(&request.container, *port, *registered).await == Some(false);
+    }
+    if is_closed {
+        return EarlyResult::NotListening;
+    }
+    let (started, command) = (Instant::now(), request.check.command.clone());
+    match engine.run(&request.container.id, command).await {
+        Ok(true) if started.elapsed() <= request.check.timeout => EarlyResult::Passed,
+        Ok(_) => EarlyResult::Failed,
+        Err(reason) => EarlyResult::Refused(reason),
+    }
 }
 
 /// Like the probe of a container's HTTP check, for an instance without an engine. `name` is a host name of its routes.

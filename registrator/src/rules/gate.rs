@@ -15,7 +15,7 @@ pub struct Gate {
     pub policy: Policy,
     /// Milliseconds after its start at which a container whose check has neither passed nor failed
     /// is taken for healthy; `None` waits as long as the engine does. The engine's first check is
-    /// only due after one interval, 30 s unless the image says otherwise.
+    /// only due after one interval, so the agent runs it earlier if it may.
     pub timeout_ms: Option<u64>,
 }
 
@@ -44,7 +44,9 @@ pub struct GateDecision {
     /// State of the container's records.
     pub state: State,
     /// The reason, if the container must not be registered.
-    pub blocked_reason: Option<&'static str>,
+    pub blocked_reason: Option<String>,
+    /// Whether a first pass of the container's check would change the decision.
+    pub awaits_check: bool,
     /// Milliseconds until the timeout changes the decision.
     pub reevaluate_ms: Option<u64>,
     /// Invalid labels; the agent's settings apply instead.
@@ -62,11 +64,15 @@ impl GateDecision {
     ) -> Self {
         if self.state == State::Starting && overrides.is_checked(node, &container.id) {
             (self.state, self.blocked_reason) = (State::Up, None);
+            self.awaits_check = false;
         }
         let stage = overrides.stage(node, (&container.name, &container.id));
-        if let (None, Some((Stage::Held, _))) = (self.blocked_reason, stage) {
-            self.state = State::Starting;
-            self.blocked_reason = Some("`muster deploy` holds it back");
+        if let Some((Stage::Held, _)) = stage {
+            self.awaits_check = false;
+            if self.blocked_reason.is_none() {
+                self.state = State::Starting;
+                self.blocked_reason = Some("`muster deploy` holds it back".to_owned());
+            }
         }
         self
     }
@@ -106,6 +112,7 @@ impl Gate {
         let mut gate = GateDecision {
             state: State::Up,
             blocked_reason: None,
+            awaits_check: false,
             reevaluate_ms: None,
             warnings,
         };
@@ -116,7 +123,7 @@ impl Gate {
             Health::Healthy => {}
             Health::Unhealthy => {
                 gate.state = State::Down;
-                gate.blocked_reason = Some("its health check fails");
+                gate.blocked_reason = Some("its health check fails".to_owned());
             }
             Health::Starting => {
                 let left_ms = self.timeout_ms.map(|timeout_ms| {
@@ -126,7 +133,18 @@ impl Gate {
                 });
                 if left_ms != Some(0) {
                     gate.state = State::Starting;
-                    gate.blocked_reason = Some("its health check has not passed yet");
+                    let check = container.setup.pending_check.as_ref();
+                    let interval = check.map(|check| {
+                        format!(
+                            "; the engine runs it every {}",
+                            syntax::duration::format(check.interval)
+                        )
+                    });
+                    gate.blocked_reason = Some(format!(
+                        "its health check has not passed yet{}",
+                        interval.unwrap_or_default()
+                    ));
+                    gate.awaits_check = true;
                     gate.reevaluate_ms = left_ms;
                 }
             }

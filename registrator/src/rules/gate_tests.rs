@@ -36,7 +36,8 @@ fn every_policy_with_every_result() {
         let got = gate.evaluate(&container, SECOND);
         let want = GateDecision {
             state,
-            blocked_reason,
+            blocked_reason: blocked_reason.map(str::to_owned),
+            awaits_check: state == State::Starting,
             reevaluate_ms: None,
             warnings: Vec::new(),
         };

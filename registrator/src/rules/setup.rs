@@ -1,9 +1,15 @@
 //! [pure] What a container's command and mounts say about it: its grant, the service that it links to, and whether it keeps data.
 //! The agent's status reports it, for `muster explain`. It also has what only further calls to the engine tell.
 
+use std::time::Duration;
+
 use catalog::grant::service::Service;
 use catalog::grant::{FOLDER, MOUNT, check_name};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// The engine's default for the interval and the timeout of a health check.
+const CHECK_SPAN_DEFAULT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
@@ -29,6 +35,8 @@ pub struct Setup {
     pub exit: Option<Exit>,
     /// The status and output of the last run of its `HEALTHCHECK`, if that failed and the container is not healthy.
     pub health_failure: Option<String>,
+    /// Its `HEALTHCHECK`, until that has a result.
+    pub pending_check: Option<HealthCheck>,
     /// The ports that the engine publishes while it runs.
     pub bound_ports: Vec<super::container::Port>,
     /// The services of its Compose project that have a container, running or not, in lower case. Only read if its routes may
@@ -36,6 +44,15 @@ pub struct Setup {
     pub project_services: Vec<String>,
     /// See [`super::address::Preference::unknown_network`].
     pub unknown_network: Option<String>,
+}
+
+/// The health check that the engine runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HealthCheck {
+    /// The program and its arguments.
+    pub command: Vec<String>,
+    pub interval: Duration,
+    pub timeout: Duration,
 }
 
 /// A restart policy.
@@ -103,11 +120,38 @@ impl Setup {
             is_interactive: false,
             exit: None,
             health_failure: None,
+            pending_check: None,
             bound_ports: Vec::new(),
             project_services: Vec::new(),
             unknown_network: None,
             link,
         }
+    }
+}
+
+impl HealthCheck {
+    /// Reads the fields `Healthcheck` and `Shell` of a container's `Config`. `None` if the container has no check.
+    #[must_use]
+    pub fn read(check: &Value, shell: &Value) -> Option<Self> {
+        let words = |list| Vec::<String>::deserialize(list).unwrap_or_default();
+        let (test, shell) = (words(&check["Test"]), words(shell));
+        let (kind, rest) = test.split_first()?;
+        let mut command = match kind.as_str() {
+            "CMD" => Vec::new(),
+            "CMD-SHELL" if shell.is_empty() => vec!["/bin/sh".to_owned(), "-c".to_owned()],
+            "CMD-SHELL" => shell,
+            _ => return None,
+        };
+        command.extend_from_slice(rest);
+        let span = |key: &str| {
+            let nanos = check[key].as_u64().filter(|nanos| *nanos > 0);
+            nanos.map_or(CHECK_SPAN_DEFAULT, Duration::from_nanos)
+        };
+        Some(Self {
+            command,
+            interval: span("Interval"),
+            timeout: span("Timeout"),
+        })
     }
 }
 
@@ -152,6 +196,30 @@ mod tests {
         let found = Setup::new(&[command.to_owned()], &[], &Vec::from_iter(mounts));
         let link = found.link.map(|service| service.to_string());
         (link, found.grants.join(" "), found.has_volume)
+    }
+
+    #[test]
+    fn a_health_check_has_the_command_that_the_engine_runs() {
+        use serde_json::json;
+        for (test, shell, expected) in [
+            (json!(["CMD", "a", "b"]), json!(["bash"]), Some("a,b")),
+            (
+                json!(["CMD-SHELL", "a b"]),
+                json!(null),
+                Some("/bin/sh,-c,a b"),
+            ),
+            (
+                json!(["CMD-SHELL", "a"]),
+                json!(["bash", "-c"]),
+                Some("bash,-c,a"),
+            ),
+            (json!(["NONE"]), json!(null), None),
+            (json!(null), json!(null), None),
+        ] {
+            let check = HealthCheck::read(&json!({"Test": test}), &shell);
+            let command = check.map(|check| check.command.join(","));
+            assert_eq!(command.as_deref(), expected, "{test}");
+        }
     }
 
     #[test]

@@ -65,6 +65,31 @@ fn registered_while_healthy() {
     assert_eq!(fixture.events_since(before), []);
 }
 
+/// The engine's own first check is an hour away.
+#[test]
+fn the_first_check_runs_as_soon_as_the_container_listens() {
+    let fixture = Fixture::new();
+    let agent = fixture.agent().ready();
+    let script = format!("httpd -p 80; {EXITS_ON_TERM}");
+    let container = fixture.container(
+        &[&CHECKED[..], &["--health-interval", "1h"]].concat(),
+        &script,
+    );
+    reason(&agent, &container, "the engine runs it every 1h");
+    inside(&fixture, &container, &["touch", "/healthy"]);
+    fixture.becomes(&[&container]);
+    let before = fixture.revision();
+    agent.kill();
+    let agent = fixture.agent().ready();
+    assert_eq!(fixture.events_since(before), []);
+    inside(&fixture, &container, &["rm", "/healthy"]);
+    container.docker(&["restart"]);
+    reason(&agent, &container, "has not passed yet");
+    fixture.becomes(&[]);
+    inside(&fixture, &container, &["touch", "/healthy"]);
+    fixture.becomes(&[&container]);
+}
+
 #[test]
 fn labels_decide_for_one_container() {
     let fixture = Fixture::new();

@@ -277,6 +277,7 @@ impl Registrar {
             // No container here asks for checks, and no agent claims names.
             Effect::Probe { .. }
             | Effect::CheckPorts { .. }
+            | Effect::CheckEarly { .. }
             | Effect::FindListener { .. }
             | Effect::Registry(RegistryRequest::Name(_)) => {}
         }

@@ -27,6 +27,8 @@ const ENDED_MAX: usize = 3;
 pub(super) struct Absent {
     /// With the name of the host.
     withheld: Vec<(String, Withheld)>,
+    /// The names of those in `unable` whose health check has no result in the engine.
+    starting: Vec<String>,
     /// The containers that lack a route, which may be for another address.
     unrouted: Vec<Finding>,
     /// Containers of this host that the engine shows as unable to serve: name, reason and hint.
@@ -89,13 +91,16 @@ impl Absent {
         let name = &container.name;
         let gate = inspector.rules.gate.evaluate(container, unix_nanos());
         let (reason, hint) = match (container.run, gate.blocked_reason) {
-            (Run::Paused, _) => ("it is paused", format!("run `docker unpause {name}`")),
+            (Run::Paused, _) => (
+                "it is paused".to_owned(),
+                format!("run `docker unpause {name}`"),
+            ),
             (Run::Restarting, _) => (
-                "it has exited and waits for its restart",
+                "it has exited and waits for its restart".to_owned(),
                 format!("see `docker logs {name}`"),
             ),
             (Run::Stopped, _) => (
-                "it does not run",
+                "it does not run".to_owned(),
                 format!("see `docker logs {name}`, and run `docker start {name}`"),
             ),
             (Run::Running, reason) => (
@@ -109,7 +114,10 @@ impl Absent {
             *node == inspector.rules.node && one.container == *name
         };
         if !self.withheld.iter().any(is_it) {
-            self.unable.push((name.clone(), reason.to_owned(), hint));
+            self.unable.push((name.clone(), reason, hint));
+            if gate.awaits_check && container.run == Run::Running {
+                self.starting.push(name.clone());
+            }
         }
         Some(route)
     }
@@ -139,6 +147,10 @@ impl Absent {
         let registered = || records().filter_map(|record| record.container.as_ref());
         self.able
             .retain(|name| registered().all(|container| container.name != *name));
+        // The registrator runs the first health check before the engine does.
+        self.unable.retain(|(name, ..)| {
+            !self.starting.contains(name) || registered().all(|container| container.name != *name)
+        });
         let is_running = !self.is_empty() || !self.able.is_empty();
         if !has_records && !is_running {
             self.add_newest_stopped(inspector, requested).await;

@@ -99,7 +99,8 @@ async fn explain_container(
     }
     report.add("container", section, &text);
     let refusal = running_agent::refusal(config, &inspector.rules.node, &container.name).await;
-    let is_withheld = refusal.is_some() || explanation.has_failing_check;
+    let awaits_check = container.setup.pending_check.is_some() && explanation.skipped.is_some();
+    let is_withheld = refusal.is_some() || explanation.has_failing_check || awaits_check;
     let status = if evaluation.wanted.is_empty() || lacks_route || is_withheld {
         FAILED
     } else {

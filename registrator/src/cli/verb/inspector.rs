@@ -16,8 +16,8 @@ use crate::daemon::run::rules;
 use crate::observe::docker::Engine;
 use crate::registry::override_store::read_active;
 use crate::registry::{Backend, LockTable, OverrideStore};
-use crate::rules::check::{Check, CheckResult, CheckResults};
-use crate::rules::container::{Container, NetworkMode, Run};
+use crate::rules::check::{Check, CheckResult, CheckResults, is_key_of};
+use crate::rules::container::{Container, Health, NetworkMode, Run};
 use crate::rules::desired::{Conditions, Evaluation, Outcome, Rules, evaluate_at, labelled_ports};
 use crate::rules::explain::STORE_HINT;
 use crate::rules::routes::Claims;
@@ -136,6 +136,13 @@ impl Inspector {
         let known = &KeyIndex::new(stored.as_ref().unwrap_or(&empty));
         let mut rules = self.rules.clone();
         let decided = containers.iter().zip(best).map(|(container, best)| {
+            // Only the registry shows that the agent has run the first health check.
+            let passed = after_first_check(container);
+            let (container, best) = match &passed {
+                Some(passed) if best.records().any(|record| known.offers(record)) => (passed, best),
+                Some(_) => (container, self.evaluate_probed(container)),
+                None => (container, best),
+            };
             let mut is_adopted = false;
             for verdict in &best.verdicts {
                 if let Outcome::Registered(record) = &verdict.outcome
@@ -158,8 +165,13 @@ impl Inspector {
         (decided.collect(), stored)
     }
 
-    /// Evaluates a container as if all its checks passed, which yields all its keys.
+    /// Evaluates a container as if all checks that the agent runs had passed, which yields all its keys.
     pub(super) fn evaluate_healthy(&self, container: &Container) -> Evaluation {
+        self.evaluate_probed(after_first_check(container).as_ref().unwrap_or(container))
+    }
+
+    /// The same without its `HEALTHCHECK`.
+    fn evaluate_probed(&self, container: &Container) -> Evaluation {
         let first = Self::decide(&self.rules, container, &CheckResults::new());
         if first.checks.is_empty() {
             return first;
@@ -191,7 +203,7 @@ impl Inspector {
         let mut evaluation = evaluate_at(container, rules, conditions);
         if let (Some(reason), None) = (gate.blocked_reason, &evaluation.skipped) {
             evaluation = Evaluation {
-                skipped: Some(reason.to_owned().into()),
+                skipped: Some(reason.into()),
                 ..Evaluation::default()
             };
         }
@@ -276,11 +288,30 @@ impl<'a> KeyIndex<'a> {
         index
     }
 
+    /// Whether the instance is stored as healthy. Layouts without a state hold no others.
+    fn offers(&self, record: &Record) -> bool {
+        let mut stored = self.candidates(&record.instance, &record.id).into_iter();
+        stored.any(|(key, value)| {
+            is_key_of(key, &record.instance, &record.id)
+                && Record::from_json(value)
+                    .ok()
+                    .is_none_or(|stored| stored.state != State::Starting)
+        })
+    }
+
     /// The keys that may belong to the record with this instance name and id.
     fn candidates(&self, instance: &str, id: &str) -> BTreeMap<&'a str, &'a [u8]> {
         let lists = [instance, id].map(|name| self.0.get(last_name(name)));
         lists.into_iter().flatten().flatten().copied().collect()
     }
+}
+
+/// The container as it is once its health check has passed. `None` if the engine has a result.
+fn after_first_check(container: &Container) -> Option<Container> {
+    (container.health == Some(Health::Starting)).then(|| Container {
+        health: Some(Health::Healthy),
+        ..container.clone()
+    })
 }
 
 fn last_name(key: &str) -> &str {

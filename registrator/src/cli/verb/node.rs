@@ -1,7 +1,7 @@
 //! This host as its running agent sees it, for `muster deploy`: the engine, and the records that a container would get.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use agent::Failure;
@@ -9,8 +9,6 @@ use agent::clock::unix_nanos;
 use catalog::agent::Unrouted;
 use catalog::reason::ReasonKind;
 use catalog::record::{Proto, Record, State};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
 use verdict::Finding;
 
 pub use super::front_ends::{drain_waits, reports};
@@ -19,16 +17,14 @@ pub use super::lint::planned::{Linted, Planned, Unserved};
 pub use super::show::printable;
 use super::{front_ends, running_agent, with_etcdctl_env};
 use crate::daemon::run::rules;
+use crate::observe::ports::listens;
 use crate::observe::probe;
 use crate::registry::override_store::read_active;
-use crate::rules::container::{Container, Health, NetworkMode};
+use crate::rules::container::{Container, NetworkMode};
 use crate::rules::routes::Claims;
 use crate::rules::scheme::Scheme;
 use crate::settings::config::{Args, Config};
 use crate::system::listening::{self, tcp_listeners};
-
-/// 500 ms: a container on this host accepts or refuses at once.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Linux chooses the port of a listener from here on, if the program names none.
 const EPHEMERAL_PORT_MIN: u16 = 32768;
@@ -140,16 +136,13 @@ impl Node {
         let Some(container) = self.inspector.engine.inspect_now(id).await? else {
             return Ok(None);
         };
-        let mut container = self.inspector.with_shared_network(container).await?;
+        let container = self.inspector.with_shared_network(container).await?;
         let health = self
             .inspector
             .rules
             .gate
             .evaluate(&container, unix_nanos())
             .state;
-        if health == State::Starting {
-            container.health = Some(Health::Healthy);
-        }
         let evaluation = self.inspector.evaluate_healthy(&container);
         let check_ms = evaluation.checks.iter().map(|check| {
             let rounds = 2 * u64::from(check.spec.rise);
@@ -168,7 +161,7 @@ impl Node {
                     .process
                     .as_deref()
                     .is_some_and(|run| listening::is_called(run, port));
-            if listens(&container, port, (record.address, record.port).into()).await {
+            if listens(&container, port, (record.address, record.port).into()).await == Some(true) {
                 open_ports.insert(port);
             }
         }
@@ -236,25 +229,4 @@ fn fixed_ports(container: &Container) -> BTreeSet<u16> {
     all.filter(|at| !at.ip().is_loopback() && at.port() < EPHEMERAL_PORT_MIN)
         .map(|at| at.port())
         .collect()
-}
-
-/// Tries the registered address last, because the engine accepts connections to a published port before the container does.
-async fn listens(container: &Container, port: u16, registered: SocketAddr) -> bool {
-    if let Some(all) = container.process.as_deref().and_then(tcp_listeners) {
-        return all
-            .iter()
-            .any(|at| at.port() == port && (!at.ip().is_loopback() || *at == registered));
-    }
-    let own = container.networks.iter().find_map(|network| network.v4);
-    let own = own.map(|address| SocketAddr::new(IpAddr::V4(address), port));
-    for address in own.into_iter().chain([registered]) {
-        match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
-            Ok(Ok(_)) => return true,
-            Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => {
-                return false;
-            }
-            Ok(Err(_)) | Err(_) => {}
-        }
-    }
-    false
 }

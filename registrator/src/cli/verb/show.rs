@@ -45,6 +45,19 @@ pub(super) async fn explanation(config: &Config, name: &str) -> Result<Explanati
         let withheld = running_agent::withheld(config, &inspector.rules.node).await;
         explanation.adopt_check_failures(&inspector.evaluate_healthy(&container), &withheld);
     }
+    // Only the agent knows why it could not run the health check.
+    if let Some(reason) = &mut explanation.skipped
+        && stored.is_ok()
+        && container.setup.pending_check.is_some()
+    {
+        let withheld = running_agent::withheld(config, &inspector.rules.node).await;
+        if let Some(own) = withheld
+            .iter()
+            .find(|instance| instance.container == container.name)
+        {
+            reason.clone_from(&own.reason);
+        }
+    }
     explanation
         .health_failure
         .clone_from(&container.setup.health_failure);

@@ -46,6 +46,9 @@ impl Agent {
     /// Evaluates a container and the containers that share its network.
     pub(super) fn evaluate(&mut self, now: Now, id: &str, effects: &mut Vec<Effect>) {
         self.evaluate_one(now, id, effects);
+        if self.adopt_early_pass(id) {
+            self.evaluate_one(now, id, effects);
+        }
         let checks = self
             .containers
             .get(id)
@@ -104,6 +107,7 @@ impl Agent {
         let Some(tracked) = self.containers.get_mut(id) else {
             return;
         };
+        tracked.apply_early_check(inspected.as_mut());
         let reevaluate = Timer::Reevaluate(id.to_owned());
         if let Some(until_ms) = tracked.kept_until_ms {
             if until_ms > now.mono_ms {
@@ -128,7 +132,7 @@ impl Agent {
             (Some(inspected), None) => {
                 let wall_ms = u64::try_from(now.wall_nanos / 1_000_000).unwrap_or(0);
                 let stamp = catalog::timestamp::format_millis(wall_ms);
-                let gate = self
+                let mut gate = self
                     .rules
                     .gate
                     .evaluate(inspected, now.wall_nanos)
@@ -147,6 +151,12 @@ impl Agent {
                             return;
                         }
                     };
+                waits = tracked.plan_early_check(
+                    now,
+                    (inspected, &evaluation),
+                    &mut gate,
+                    &mut self.timers,
+                );
                 (self.warnings).log(tracked, (inspected, &self.rules, &evaluation), effects);
                 // Before the gate: a container that is still starting counts too.
                 for verdict in &evaluation.verdicts {
@@ -185,12 +195,10 @@ impl Agent {
                             .into()
                     }
                     (_, Some(reason)) if gate.state == State::Down => {
-                        let reason = SkipReason::Unhealthy(reason.to_owned());
+                        let reason = SkipReason::Unhealthy(reason);
                         evaluation.withhold(State::Down, reason).into()
                     }
-                    (_, Some(reason)) => evaluation
-                        .withhold(gate.state, reason.to_owned().into())
-                        .into(),
+                    (_, Some(reason)) => evaluation.withhold(gate.state, reason.into()).into(),
                     (_, None) => {
                         // No event tells of a new listener, or of a new network.
                         waits = evaluation.waits_for_listener()

@@ -9,6 +9,8 @@ use catalog::names::Entry;
 use super::input::Token;
 use crate::decide::plan::Txn;
 use crate::rules::check::Check;
+use crate::rules::container::Container;
+use crate::rules::setup::HealthCheck;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
@@ -28,6 +30,11 @@ pub enum Effect {
         token: Token,
         check: Box<Check>,
     },
+    /// Run a container's `HEALTHCHECK`; answered by [`super::Input::CheckedEarly`].
+    CheckEarly {
+        token: Token,
+        request: Box<EarlyRequest>,
+    },
     /// Look for listeners; answered by [`super::Input::PortsChecked`].
     CheckPorts {
         token: Token,
@@ -40,6 +47,14 @@ pub enum Effect {
         ports: Vec<u16>,
     },
     Note(Note),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EarlyRequest {
+    pub container: Container,
+    pub check: HealthCheck,
+    /// The TCP ports inside the container, each with its registered address. The check runs once one of them has a listener.
+    pub ports: Vec<(u16, SocketAddr)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,6 +133,9 @@ impl fmt::Display for Effect {
                     "probe #{token} {} by {name} at {}",
                     check.instance, check.address
                 )
+            }
+            Self::CheckEarly { token, request } => {
+                write!(f, "check early #{token} {}", request.container.id)
             }
             Self::CheckPorts { token, check } => write!(f, "check ports #{token} {}", check.id),
             Self::Registry(RegistryRequest::Reload) => write!(f, "reload"),

@@ -149,8 +149,24 @@ pub enum Input {
         /// The error is a one-line description of the failure.
         result: Result<(), String>,
     },
+    /// The result of [`super::Effect::CheckEarly`] for the container with this id.
+    CheckedEarly {
+        token: Token,
+        id: String,
+        result: EarlyResult,
+    },
     /// The deadline of [`super::Agent::next_deadline`] passed.
     Tick,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum EarlyResult {
+    Passed,
+    Failed,
+    /// The check has not run.
+    NotListening,
+    /// Why the engine has not run the check to its end.
+    Refused(String),
 }
 
 /// What the claims to names depend on, besides the containers and the overrides.

@@ -14,7 +14,7 @@ use super::effect::{Effect, Level};
 use super::input::{Now, Token};
 use super::notes::note;
 use super::timers::Timer;
-use crate::rules::check::{Check, CheckResult, CheckResults, Streak};
+use crate::rules::check::{Check, CheckResult, CheckResults, Streak, is_key_of};
 
 /// 500 ms: a container is registered within a second of being ready, and a refused connection costs microseconds.
 const EARLY_INTERVAL_MS: u64 = 500;
@@ -109,7 +109,7 @@ impl Agent {
             if self.monitors.contains_key(instance) {
                 continue;
             }
-            let offered = self.registered_since(check);
+            let offered = self.registered_since(&check.instance, &check.id);
             known |= offered.is_some();
             let wall_ms = u64::try_from(now.wall_nanos / 1_000_000).unwrap_or(0);
             let monitor = Monitor {
@@ -138,10 +138,10 @@ impl Agent {
 
     /// If an earlier agent process registered the instance as healthy, returns since when. The string is empty if the
     /// layout stores no time.
-    fn registered_since(&self, check: &Check) -> Option<String> {
+    pub(super) fn registered_since(&self, instance: &str, id: &str) -> Option<String> {
         let mut since = None;
         for (key, stored) in self.stored.iter().filter(|(_, stored)| stored.leased) {
-            if !check.matches_key(key) {
+            if !is_key_of(key, instance, id) {
                 continue;
             }
             match Record::from_json(&stored.value) {
@@ -165,7 +165,7 @@ impl Agent {
             .map(|(instance, monitor)| (instance.clone(), monitor.check.clone()))
             .collect();
         for (instance, check) in unknown {
-            if let Some(since) = self.registered_since(&check)
+            if let Some(since) = self.registered_since(&check.instance, &check.id)
                 && let Some(monitor) = self.monitors.get_mut(&instance)
             {
                 monitor.streak = Streak::up();

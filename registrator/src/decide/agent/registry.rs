@@ -74,6 +74,7 @@ impl Agent {
         if self.synced {
             self.claim_leftovers();
         }
+        self.adopt_early_passes(now, effects);
         self.adopt_check_results(now, effects);
         self.keep_stored_routes(now, effects);
         self.evaluate_singles(now, effects);

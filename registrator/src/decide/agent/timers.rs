@@ -21,6 +21,8 @@ pub(super) enum Timer {
     Reevaluate(String),
     /// Run this instance's health check.
     Probe(String),
+    /// Run this container's `HEALTHCHECK`.
+    CheckEarly(String),
     /// Inspect this container again to see whether it listens by now.
     Reinspect(String),
     /// This container's stop timeout has expired.
@@ -106,6 +108,7 @@ impl Agent {
                     }
                 }
                 Timer::Probe(instance) => self.probe(now, &instance, effects),
+                Timer::CheckEarly(id) => self.check_early(&id, effects),
                 Timer::Reinspect(id) => self.queue_inspection(&id, Change::Content),
                 Timer::CheckPorts(id) => self.check_ports(now, id, effects),
                 Timer::FindListener(id) => self.find_listener(id, effects),

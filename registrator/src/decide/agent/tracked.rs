@@ -11,6 +11,7 @@ use store_client::backoff::Backoff;
 use super::compact_container::CompactContainer;
 use super::compact_evaluation::{CompactEvaluation, CompactOutcome};
 use super::damping::Damping;
+use super::early_check::EarlyCheck;
 use super::input::Token;
 use super::runs::Runs;
 use crate::rules::container::{self, Container, Run};
@@ -38,6 +39,8 @@ pub(super) struct Tracked {
     /// Its latest deaths, and whether they hold it back.
     pub(super) damping: Damping,
     pub(super) runs: Runs,
+    /// Only while the engine's health check has no result.
+    pub(super) early_check: Option<Box<EarlyCheck>>,
     /// Time of the last `die` event.
     pub(super) died_nanos: Option<i64>,
     /// Set by an event that stopped or paused the container; cleared by the next accepted inspection.
@@ -134,6 +137,7 @@ impl Tracked {
             changed_nanos: i64::MIN,
             damping: Damping::default(),
             runs: Runs::default(),
+            early_check: None,
             died_nanos: None,
             halted: None,
             last_signal: None,

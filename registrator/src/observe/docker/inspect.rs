@@ -15,7 +15,7 @@ use crate::rules::container::{
     STOP_TIMEOUT_SECONDS_DEFAULT,
 };
 use crate::rules::routes::static_config;
-use crate::rules::setup::{Exit, Mount, Restart, Setup};
+use crate::rules::setup::{Exit, HealthCheck, Mount, Restart, Setup};
 use crate::rules::signal;
 
 /// Two lines of a terminal. The engine keeps up to 4 KiB.
@@ -159,6 +159,11 @@ fn setup(response: &Inspection) -> Option<Setup> {
     setup.bound_ports = ports.filter_map(|text| Port::parse(text)).collect();
     setup.exit = response.state.as_ref().and_then(exit);
     setup.health_failure = response.state.as_ref().and_then(health_failure);
+    let health =
+        (response.state.as_ref()).and_then(|state| state.health.as_ref()?.status.as_deref());
+    if health.and_then(health_status) == Some(Health::Starting) {
+        setup.pending_check = HealthCheck::read(&config.healthcheck, &config.shell);
+    }
     Some(setup)
 }
 

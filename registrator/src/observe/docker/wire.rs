@@ -74,6 +74,10 @@ pub(super) struct Config {
     pub(super) cmd: Option<Vec<String>>,
     pub(super) labels: Option<BTreeMap<String, String>>,
     pub(super) exposed_ports: Option<BTreeMap<String, IgnoredAny>>,
+    #[serde(default)]
+    pub(super) healthcheck: serde_json::Value,
+    #[serde(default)]
+    pub(super) shell: serde_json::Value,
     pub(super) stop_signal: Option<String>,
     pub(super) stop_timeout: Option<i64>,
     pub(super) tty: Option<bool>,

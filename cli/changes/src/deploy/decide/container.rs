@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use registrator::rules::setup::HealthCheck;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -127,14 +128,9 @@ impl Container {
     }
 
     /// The command of the engine's health check.
-    pub(crate) fn check_command(&self) -> Option<Vec<Value>> {
-        let (kind, words) = self.list("/Config/Healthcheck/Test").split_first()?;
-        match (kind.as_str()?, self.list("/Config/Shell")) {
-            ("CMD", _) => Some(words.to_vec()),
-            ("CMD-SHELL", []) => Some([&["/bin/sh".into(), "-c".into()][..], words].concat()),
-            ("CMD-SHELL", shell) => Some([shell, words].concat()),
-            _ => None,
-        }
+    pub(crate) fn check_command(&self) -> Option<Vec<String>> {
+        let config = &self.0["Config"];
+        Some(HealthCheck::read(&config["Healthcheck"], &config["Shell"])?.command)
     }
 
     /// Whether it has a writable volume, in the file or from its image.
