@@ -199,6 +199,26 @@ volumes: {data: {driver_opts: {}}}",
     );
 }
 
+#[test]
+fn a_log_does_not_prevent_a_rollback() {
+    let site = Site::with_stand_ins();
+    let project = |script: &str| {
+        site.write_project(&format!(
+            "
+services:
+  job: {{<<: *app, command: [sh, -c, 'echo done >>/logs/job'], volumes: ['./logs:/logs']}}
+  web:
+    {{<<: *app, labels: *routed, environment: [VERSION], command: [sh, -c, '{script}'], volumes: ['./logs:/logs'],
+     depends_on: {{job: {{condition: service_completed_successfully}}}}}}"
+        ));
+    };
+    project("exec app");
+    site.deploy("VERSION=v1", 0, &[]);
+    project("echo failed >>/logs/app.log; exit 1");
+    site.deploy("VERSION=v2 --yes", 1, &["the old version runs again"]);
+    site.await_only("v1");
+}
+
 /// A user other than root cannot read any volume on the host.
 #[test]
 fn the_engine_shows_the_changes_of_a_volume_that_has_no_folder_on_the_host() {

@@ -5,6 +5,7 @@ pub(crate) mod container;
 pub(crate) mod copy;
 pub(crate) mod final_check;
 pub(crate) mod log;
+pub(crate) mod log_files;
 pub(crate) mod plan;
 pub(crate) mod project;
 pub(crate) mod requests;

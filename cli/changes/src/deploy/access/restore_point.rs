@@ -20,6 +20,7 @@ use crate::deploy::access::engine::Engine;
 use crate::deploy::access::files::File;
 use crate::deploy::decide::container::Container;
 use crate::deploy::decide::copy::{requests, stands_for};
+use crate::deploy::decide::log_files::is_log_folder;
 use crate::deploy::decide::plan::image::{SUFFIX, split_tag};
 use crate::deploy::decide::update::baseline::Baseline;
 
@@ -296,9 +297,11 @@ impl RestorePoint {
     }
 
     /// Says why the originals must not start, if a new container of another service, such as a migration, has had their data. Its
-    /// writes cannot be told from those of the originals, which still ran. `run_age` is the duration of this run.
-    pub(crate) fn earlier_change(
+    /// writes cannot be told from those of the originals, which still ran, so only a folder that got nothing but logs is spared.
+    /// `run_age` is the duration of this run.
+    pub(crate) async fn earlier_change(
         &self,
+        engine: Engine<'_>,
         project: &[Container],
         run_age: Duration,
     ) -> Option<String> {
@@ -307,20 +310,26 @@ impl RestorePoint {
                 .iter()
                 .any(|saved| saved.original.service() == one.service())
         };
-        let mut others = project
+        let others = project
             .iter()
             .filter(|one| !is_own(one) && age(one.text("/Created")) < run_age);
-        others.find_map(|other| {
-            let mount = self
-                .saved
-                .iter()
-                .find_map(|saved| other.data_shared_with(&saved.original).next())?;
-            let path = mount["Destination"].as_str().unwrap_or_default();
-            Some(format!(
-                "the new container {} may have changed the data in {path}",
-                other.name()
-            ))
-        })
+        for other in others {
+            let created = parse_nanos(other.text("/Created")).unwrap_or(0);
+            for mount in
+                (self.saved.iter()).flat_map(|saved| other.data_shared_with(&saved.original))
+            {
+                let path = mount["Destination"].as_str().unwrap_or_default();
+                if !is_log_folder(Path::new(path))
+                    || engine.data_change(other, mount, created).await.is_some()
+                {
+                    return Some(format!(
+                        "the new container {} may have changed the data in {path}",
+                        other.name()
+                    ));
+                }
+            }
+        }
+        None
     }
 
     /// Creates the originals that are gone, beside the `present` containers. Returns the id and the final name of all. After a

@@ -47,7 +47,12 @@ impl Deployer<'_> {
         let present = context.of_group(name).await?;
         let earlier = change
             .point
-            .earlier_change(&context.containers().await?, context.started.elapsed());
+            .earlier_change(
+                engine,
+                &context.containers().await?,
+                context.started.elapsed(),
+            )
+            .await;
         if checks_data
             && let Some(reason) = change.point.data_change(engine, &present).await.or(earlier)
         {
