@@ -22,7 +22,9 @@ fn the_log_hides_secrets_notes_other_writes_and_rolls_back() {
     let log = shop.expect(0, "config log /shop/", &texts);
     assert_eq!(log.matches("note:").count(), 1);
     assert!(
-        printed.contains("note: not watched: whether the program behind h1"),
+        printed.contains(
+            "note: muster has not tested whether the program that confd configures on h1"
+        ),
         "{printed}"
     );
     let values = "/shop/password=[redacted]\n/shop/url=db://[redacted]@x\n/shop/workers=9\n";

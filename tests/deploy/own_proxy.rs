@@ -89,7 +89,10 @@ fn no_request_is_lost_to_a_good_a_bad_or_a_misnamed_version_on_another_host() {
         site.deploy(
             "INSTANCE=v2 START_MS=2000",
             0,
-            &["so it checked its test requests"],
+            &[
+                "its test request is GET localhost/",
+                "kept running and passed the test requests",
+            ],
         );
         site.deploy("INSTANCE=bad CRASH_MS=1", 1, &["exited with status 1"]);
         site.deploy(
@@ -100,7 +103,7 @@ fn no_request_is_lost_to_a_good_a_bad_or_a_misnamed_version_on_another_host() {
         site.deploy(
             "INSTANCE=bad STATUS=500 --timeout=8s",
             1,
-            &["answers 500 for GET / of the service"],
+            &["answers 500 for GET localhost/"],
         );
         site.deploy(
             "INSTANCE=bad SERVICE=caht",
@@ -155,6 +158,59 @@ fn requests_wait_during_a_stop_first_update_and_a_frozen_file_stops_the_next_one
     assert!(explained.contains("h0/web fails to render"), "{explained}");
 }
 
+#[test]
+fn test_requests_follow_a_hand_written_site_or_the_extension_also_through_a_rename() {
+    let mut site = Site::new();
+    site.write("compose.yaml", FILE);
+    let both = TEMPLATE.replace(
+        "services(name='NAME')",
+        "[...services(name='NAME'), ...services(name='NAME-new')]",
+    );
+    let (_nginx, confdir) = own_nginx(&mut site, &both, "");
+    site.add_host(&[&confdir], &[]);
+    site.deploy("INSTANCE=v1", 0, &["web: start"]);
+    site.await_only("v1");
+    let main = std::fs::read_to_string(site.path("confd/nginx.conf")).unwrap();
+    site.write(
+        "confd/nginx.conf",
+        &main.replace("location /", "server_name shop.test; location /v1/"),
+    );
+    await_status(site.host(), "/v1/");
+
+    let renamed = format!("SERVICE={}-new", site.name);
+    let answers = site.under(&["GET /v1/items"], || {
+        let parts = [
+            "its test request is GET shop.test/v1/",
+            "answers 500 for GET shop.test/v1/",
+        ];
+        site.deploy(
+            &format!("INSTANCE=bad STATUS=500 {renamed} --timeout=3s"),
+            1,
+            &parts,
+        );
+        let extension = |test| format!("services: {{web: {{x-muster: {{test: {test}}}}}}}");
+        site.write("compose.override.yaml", &extension("{url: /}"));
+        site.deploy(
+            "INSTANCE=v2",
+            1,
+            &["x-muster is invalid", "no container was changed"],
+        );
+        site.write("compose.override.yaml", &extension("{path: /v1/items}"));
+        site.deploy(
+            "INSTANCE=bad STATUS=404 --timeout=3s",
+            1,
+            &["answers 404 for GET shop.test/v1/items"],
+        );
+        site.deploy(
+            &format!("INSTANCE=v2 {renamed}"),
+            0,
+            &["passed the test requests"],
+        );
+    });
+    assert!(answers.failures.is_empty(), "{answers:?}");
+    assert_eq!(Vec::from_iter(answers.versions), ["v1", "v2"]);
+}
+
 /// The application is a second server of the same nginx, which answers with the status in a key.
 #[test]
 fn a_setting_that_makes_the_service_answer_500_is_rolled_back() {
@@ -178,7 +234,7 @@ fn a_setting_that_makes_the_service_answer_500_is_rolled_back() {
         .try_run(&["config", "set", "/proxy/status=500"])
         .unwrap_err();
     assert!(
-        refusal.contains("answers 500 for GET / of the service"),
+        refusal.contains("answers 500 for GET localhost/"),
         "{refusal}"
     );
     assert_eq!(host.get("/proxy/status"), "204");

@@ -23,7 +23,10 @@ pub(crate) struct Target {
     pub(crate) name: String,
     /// Whether the target is a health check from Traefik's labels, rather than a route.
     pub(crate) is_check: bool,
-    /// Whether the old version answered below 400. A 400 then means that the new version rejects the `Host` or the protocol.
+    /// Whether the Compose file names the request.
+    pub(crate) is_named: bool,
+    /// Whether the old version answered below 400. A 400 then means that the new version rejects the `Host` or the protocol. A
+    /// named request then fails with any 4xx.
     pub(crate) has_succeeded: bool,
     pub(crate) address: SocketAddr,
     pub(crate) is_tls: bool,
@@ -51,33 +54,52 @@ pub(crate) struct Probe {
 }
 
 impl Target {
-    /// The request for a record that the user's own proxy serves. `None` if that proxy speaks no HTTP to it.
+    /// The request for a record that the user's own proxy serves. `None` if that proxy speaks no HTTP to it, or routes no plain
+    /// path to it.
     pub(crate) fn proxied(
         service: &str,
         (key, record): (&str, &Record),
         served: &Served,
     ) -> Option<Self> {
-        let protocol = served.protocol(key, record)?;
-        let container = record.container.as_ref();
+        let (protocol, path) = (served.protocol(key, record)?, served.path(key)?);
         matches!(protocol, Protocol::Http | Protocol::Https).then(|| Self {
+            is_tls: protocol == Protocol::Https,
+            ..Self::direct(service, record, served.host(key), path)
+        })
+    }
+
+    /// A request without TLS to a record's address.
+    pub(crate) fn direct(service: &str, record: &Record, host: Option<&str>, path: &str) -> Self {
+        let (container, host) = (record.container.as_ref(), host.unwrap_or(INVENTED_HOST));
+        Self {
             service: service.to_owned(),
             container: container
                 .map_or(&record.id, |container| &container.name)
                 .clone(),
-            name: format!("GET / of the service {}", record.name),
+            name: Self::name_of(host, path),
             is_check: false,
+            is_named: false,
             has_succeeded: false,
             address: (record.address, record.port).into(),
-            is_tls: protocol == Protocol::Https,
-            host: served.host(key).unwrap_or(INVENTED_HOST).to_owned(),
-            has_invented_host: served.host(key).is_none_or(|host| host == INVENTED_HOST),
-            path: "/".to_owned(),
-        })
+            is_tls: false,
+            host: host.to_owned(),
+            has_invented_host: host == INVENTED_HOST,
+            path: path.to_owned(),
+        }
+    }
+
+    /// Leaves the query out, which may have a token.
+    pub(crate) fn name_of(host: &str, path: &str) -> String {
+        format!("GET {host}{}", path.split('?').next().unwrap_or(path))
     }
 
     /// Describes a result that does not pass.
     pub(crate) fn fault(&self, result: &Result<u16, String>) -> Option<String> {
-        let status_max = if self.is_check { 399 } else { 499 };
+        let status_max = if self.is_check || (self.is_named && self.has_succeeded) {
+            399
+        } else {
+            499
+        };
         match result {
             Ok(400) if self.has_succeeded => Some("answers 400".to_owned()),
             Ok(status) => (*status > status_max).then(|| format!("answers {status}")),

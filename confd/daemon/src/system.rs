@@ -4,4 +4,5 @@ pub(crate) mod host;
 pub(crate) mod keyring;
 pub(crate) mod listeners;
 pub(crate) mod lookups;
+pub(crate) mod nginx_files;
 pub(crate) mod relay;

@@ -18,6 +18,7 @@ mod numbers;
 pub mod old_addresses;
 pub mod output;
 pub mod own_containers;
+pub mod passes;
 mod path_map;
 pub mod plan;
 pub mod program;

@@ -13,8 +13,9 @@ use confd_templates::render::hash::ContentHash;
 use confd_templates::render::instances::InstancesRead;
 use store_client::mirror::Snapshot;
 
+use crate::passes::{Passes, keep_best};
 use crate::reload::Driver;
-use crate::servers::{self, Mention, mentions};
+use crate::servers::{Mention, mentions};
 
 /// 1,000 servers of a stuck file, about 50 KiB of the status. A drain of a further one is reported as not checked.
 const STUCK_MAX: usize = 1_000;
@@ -179,13 +180,17 @@ impl Files {
     }
 
     /// What the running file has of its records. `None` if they would not fit into the status, which spares a large file the search.
-    pub fn contents(&self) -> Option<Contents> {
+    /// `whole` is the configuration that includes the file.
+    pub fn contents(&self, whole: Option<&Passes>) -> Option<Contents> {
         let running = self.running.as_ref()?;
         if running.read.records.len() > CONTENTS_MAX {
             return None;
         }
         let (mentions, mut contents) = (mentions(&running.text), Contents::default());
-        let protocols = servers::protocols(&running.text);
+        let (passes, mut by_service) = (
+            Passes::of_text(&running.text).by_server(whole),
+            BTreeMap::new(),
+        );
         for (key, instance) in running.read.records.iter() {
             let Some(address) = instance.address else {
                 contents.unusable.insert(key.clone());
@@ -200,12 +205,17 @@ impl Files {
             if let Some(Mention::Server | Mention::Other) = mentions.get(&address) {
                 addresses.insert(key.clone(), address);
             }
-            if let Some((protocol, host)) = protocols.get(&address) {
-                let folder = || folder_of(key).to_owned();
-                contents.protocols.insert(folder(), *protocol);
-                contents
-                    .hosts
-                    .extend(host.clone().map(|host| (folder(), host)));
+            if let Some(pass) = passes.get(&address) {
+                keep_best(&mut by_service, folder_of(key), pass.clone());
+            }
+        }
+        for (folder, pass) in by_service {
+            contents.protocols.insert(folder.to_owned(), pass.protocol);
+            contents
+                .hosts
+                .extend(pass.host.map(|host| (folder.to_owned(), host)));
+            if pass.path.as_deref() != Some("/") {
+                contents.paths.insert(folder.to_owned(), pass.path);
             }
         }
         Some(contents)
@@ -302,7 +312,7 @@ mod tests {
                 running: Some(file(text, false)),
                 ..Files::default()
             };
-            let addresses = files.contents().unwrap().addresses;
+            let addresses = files.contents(None).unwrap().addresses;
             assert_eq!(addresses.contains_key("a"), is_listed, "{text}");
         }
     }

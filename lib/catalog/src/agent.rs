@@ -326,6 +326,10 @@ pub struct Contents {
     /// Likewise, a host name of the site that uses the service.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub hosts: BTreeMap<String, String>,
+    /// Likewise, a path that this site passes to the service, as the service gets it, unless that is `/`. `None` if only
+    /// patterns lead to the service.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub paths: BTreeMap<String, Option<String>>,
 }
 
 impl Contents {

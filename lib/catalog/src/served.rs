@@ -80,12 +80,6 @@ impl Served {
     #[must_use]
     pub fn protocol(&self, key: &str, record: &Record) -> Option<Protocol> {
         self.files_of(key, record).next()?;
-        let contents = self
-            .files
-            .iter()
-            .filter_map(|file| file.listing.contents.as_ref());
-        let stated =
-            contents.filter_map(|contents| contents.protocols.get(folder_of(key)).copied());
         let port = record
             .container
             .as_ref()
@@ -95,17 +89,37 @@ impl Served {
         } else {
             Protocol::Other
         };
-        Some(stated.min().unwrap_or(usual))
+        Some(self.stated_protocol(key).unwrap_or(usual))
+    }
+
+    /// The same, if a proxy's configuration says.
+    #[must_use]
+    pub fn stated_protocol(&self, key: &str) -> Option<Protocol> {
+        let stated = self
+            .contents()
+            .filter_map(|contents| contents.protocols.get(folder_of(key)));
+        stated.min().copied()
+    }
+
+    /// A path that a proxy passes to the service of this key; `/` if no configuration says. `None` if only patterns lead to it.
+    #[must_use]
+    pub fn path(&self, key: &str) -> Option<&str> {
+        let stated = self
+            .contents()
+            .find_map(|contents| contents.paths.get(folder_of(key)));
+        stated.map_or(Some("/"), Option::as_deref)
+    }
+
+    fn contents(&self) -> impl Iterator<Item = &Contents> {
+        self.files
+            .iter()
+            .filter_map(|file| file.listing.contents.as_ref())
     }
 
     /// A host name under which a proxy serves the service of this key, if a file says.
     #[must_use]
     pub fn host(&self, key: &str) -> Option<&str> {
-        let mut contents = self
-            .files
-            .iter()
-            .filter_map(|file| file.listing.contents.as_ref());
-        contents
+        self.contents()
             .find_map(|contents| contents.hosts.get(folder_of(key)))
             .map(String::as_str)
     }

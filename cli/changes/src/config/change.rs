@@ -344,8 +344,8 @@ fn tell_unwatched(rollout: &Rollout, probes: Option<&Probes>, report: &mut Repor
     let names: Vec<String> = rollout.unwatched(is_probed).collect();
     if !names.is_empty() {
         report.note(format!(
-            "not watched: whether the program behind {} works with the values. No route is known to lead to it, so only its \
-             checks, its exit and the other routes counted",
+            "muster has not tested whether {} serves requests with the new values: it has no route, and muster had no working \
+             test request to it. Its checks have passed, and it has not exited",
             verdict::listed(names)
         ));
     }

@@ -9,4 +9,5 @@ pub(crate) mod log_files;
 pub(crate) mod plan;
 pub(crate) mod project;
 pub(crate) mod requests;
+pub(crate) mod test_request;
 pub(crate) mod update;

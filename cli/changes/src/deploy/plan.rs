@@ -6,6 +6,7 @@ mod json;
 mod lint;
 mod other_projects;
 mod pins;
+mod test_requests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -13,6 +14,9 @@ use std::time::Duration;
 
 use agent::Failure;
 use catalog::agent::FrontEnd;
+use catalog::grant::USAGE_PREFIX;
+use catalog::usage;
+use futures::future::try_join_all;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -21,6 +25,7 @@ use crate::deploy::access::store::Registry;
 use crate::deploy::decide::container::{Container, names};
 use crate::deploy::decide::plan::order::{Order, Subject};
 use crate::deploy::decide::plan::steps::{Action, Step, schedule};
+use crate::deploy::decide::test_request::EXAMPLE;
 use crate::deploy::decide::update::downtime;
 use crate::deploy::plan::dry_run::DryRun;
 use crate::deploy::plan::images::{Fetched, fetch_all};
@@ -93,12 +98,21 @@ pub(crate) async fn plan(
     }
     let steps = schedule(project, steps);
     let (mut notes, mut accepted) = (BTreeSet::new(), BTreeMap::new());
-    for step in &steps {
+    let tests = try_join_all(
+        steps
+            .iter()
+            .map(|step| test_requests::describe(context, step)),
+    )
+    .await?;
+    for (step, tests) in steps.iter().zip(tests) {
         tell(context, step, &containers, &lint).await?;
+        for line in tests {
+            say(&step.name, &line);
+        }
         lint.print_findings(context, step, &mut notes);
         accepted.extend(other_projects::announce(context, &known, step));
         context
-            .announce_downtime(step, &containers, registry)
+            .announce_downtime(step, &containers, &lint, registry)
             .await?;
     }
     if registry.is_some()
@@ -193,6 +207,10 @@ async fn check(
                 ));
             }
         }
+    }
+    if let Some(Err(reason)) = &context.project.services[&step.name].test {
+        return Err(Failure::new(format!("x-muster is invalid: {reason}"))
+            .hint(format!("write it as in {EXAMPLE}")));
     }
     if step.action == Action::Start {
         check_ports(context, &step.name, &lint.front_ends).await?;
@@ -345,6 +363,7 @@ impl Context<'_> {
         &self,
         step: &Step,
         containers: &[Container],
+        lint: &Lint<'_>,
         registry: Option<&Registry>,
     ) -> Result<(), Failure> {
         if matches!(
@@ -353,7 +372,26 @@ impl Context<'_> {
         ) {
             let wait = self.gap_wait(registry).await?;
             let is_served = |name: &str| self.is_service_served(name, containers);
-            if let Some(line) = downtime::describe(self.project, &step.name, is_served, wait) {
+            // A store with users may refuse this, and has no grants.
+            let usages = match registry {
+                Some(registry) => registry.below(USAGE_PREFIX).await.unwrap_or_default(),
+                None => BTreeMap::new(),
+            };
+            let ways = |name: &str| {
+                let records = || lint.records.get(name).into_iter().flatten();
+                let is_proxied = self.proxied.contains_key(name);
+                downtime::Ways {
+                    has_route: is_served(name)
+                        && (!is_proxied || records().any(|record| !record.routes.is_empty())),
+                    is_proxied,
+                    is_linked: records().any(|record| {
+                        usages
+                            .values()
+                            .any(|value| usage::has_link_to(value, record))
+                    }),
+                }
+            };
+            if let Some(line) = downtime::describe(self.project, &step.name, ways, wait) {
                 say(&step.name, &line);
             }
             // Nothing calls a worker.

@@ -1,6 +1,7 @@
 //! Publishes a summary of the agent's status in the store, under a dedicated lease. This module builds the summary;
 //! `store_client::announce` writes it at a limited rate.
 
+mod configurations;
 mod drains;
 mod expected;
 mod listings;
@@ -118,6 +119,7 @@ impl Announcement {
                     },
                     () = tokio::time::sleep(RECOUNT_INTERVAL), if is_counting => {}
                     () = summarizer.presence.changed() => {}
+                    () = summarizer.listings.passes_changed() => {}
                     // Safe to cancel, like the status.
                     Ok(()) = summarizer.crashes.changed() => {}
                 }

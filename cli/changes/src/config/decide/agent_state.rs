@@ -45,6 +45,21 @@ impl Agent {
         }
     }
 
+    /// Names the program that reads its files, by the containers if they are known.
+    pub(super) fn program(&self) -> String {
+        let containers = self
+            .instances
+            .values()
+            .filter_map(|record| record.container.as_ref());
+        let names: BTreeSet<&String> = containers.map(|container| &container.name).collect();
+        let AgentStatus { host, confdir, .. } = &self.status;
+        if names.is_empty() {
+            format!("the program that confd configures on {host} ({confdir})")
+        } else {
+            format!("{} on {host}", verdict::listed(names))
+        }
+    }
+
     /// Takes the answer to the check.
     pub(super) fn checked(&mut self, observation: &Observation) -> Progress {
         self.instances = observation.instances(&self.status, &self.reply.restarts);

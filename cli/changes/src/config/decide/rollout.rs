@@ -498,7 +498,7 @@ impl Rollout {
             one.state == State::Passed
                 && instances.all(|(key, record)| record.routes.is_empty() && !is_probed(key))
         });
-        unrouted.map(|one| format!("{} ({})", one.status.host, one.status.confdir))
+        unrouted.map(Agent::program)
     }
 
     fn end_turn(&mut self, now: Duration, group: &[String]) {

@@ -94,7 +94,8 @@ impl Compose {
     }
 
     async fn config(&self, named: &[String]) -> Result<(Project, String), Failure> {
-        let mut words = vec!["config", "--format=json", "--"];
+        // The JSON form lacks the extensions of services.
+        let mut words = vec!["config", "--format=yaml", "--"];
         words.extend(named.iter().map(String::as_str));
         let output = self.run(&words).await.map_err(|failure| {
             failure.hint(match named {
@@ -102,7 +103,7 @@ impl Compose {
                 _ => "run this in the project's folder or pass --file; `docker compose config --services` lists its services",
             })
         })?;
-        let project = serde_json::from_str(&output.stdout).map_err(|error| {
+        let project = serde_yaml::from_str(&output.stdout).map_err(|error| {
             Failure::during("read the output of `docker compose config`", &error)
         })?;
         Ok((project, output.stderr))

@@ -1,11 +1,12 @@
 //! What every part of a run works with: the flags, the project, Compose, the engine and the store.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use agent::Failure;
 use catalog::agent::CONFD_PREFIX;
 use catalog::grant::RECORDS;
+use catalog::record::Record;
 use catalog::served::{ProxyFile, Served};
 
 use registrator::node::Node;
@@ -20,7 +21,9 @@ use crate::deploy::decide::project::Project;
 use crate::deploy::decide::update::drain::Limits;
 use crate::deploy::decide::update::machine::STEADY;
 use crate::deploy::decide::update::options::Options;
+use crate::deploy::decide::update::targets::Sources;
 use crate::deploy::terminal::{Interrupt, quote, say};
+use crate::probe::Target;
 use crate::store::patiently;
 
 /// 10 s: long enough for a few requests on a quiet site, and short enough to wait for.
@@ -35,8 +38,8 @@ pub(crate) struct Context<'a> {
     pub(crate) interrupt: Interrupt,
     /// The files of the user's own proxies when the run began. A file may drop a service while it has no instance.
     pub(crate) served: Served,
-    /// The project's services that those files read.
-    pub(crate) proxied: BTreeSet<String>,
+    /// The project's services that those files read, each with the key of such a record when the run began.
+    pub(crate) proxied: BTreeMap<String, String>,
 }
 
 /// A context with the right to change the project.
@@ -94,8 +97,14 @@ impl Context<'_> {
         let statuses = patiently(async || registry.below(CONFD_PREFIX).await).await?;
         self.served = Served::from_statuses(statuses.values().map(Vec::as_slice));
         for container in self.containers().await? {
-            if !self.files_of(&container).await?.is_empty() {
-                self.proxied.insert(container.service().to_owned());
+            let mut records = self.records_for_files(&container).await?.into_iter();
+            let is_read = |(key, record): &(String, Record)| {
+                self.served.files_of(key, record).next().is_some()
+            };
+            if let Some((key, _)) = records.find(is_read) {
+                self.proxied
+                    .entry(container.service().to_owned())
+                    .or_insert(key);
             }
         }
         Ok(())
@@ -103,29 +112,58 @@ impl Context<'_> {
 
     /// The proxies' files that read a service of this container.
     pub(crate) async fn files_of(&self, container: &Container) -> Result<Vec<&ProxyFile>, Failure> {
+        let records = self.records_for_files(container).await?;
+        let is_reader =
+            |file: &&ProxyFile| records.iter().any(|(key, record)| file.reads(key, record));
+        Ok(self.served.files.iter().filter(is_reader).collect())
+    }
+
+    /// Spares the engine's call if no file could read the records.
+    async fn records_for_files(
+        &self,
+        container: &Container,
+    ) -> Result<BTreeMap<String, Record>, Failure> {
         if self.served.files.is_empty() {
-            return Ok(Vec::new());
+            return Ok(BTreeMap::new());
         }
         let forecast = self
             .node
             .forecast(container.id())
             .await
             .map_err(Failure::new)?;
-        let records = forecast
+        Ok(forecast
             .map(|forecast| forecast.records)
-            .unwrap_or_default();
-        let is_reader =
-            |file: &&ProxyFile| records.iter().any(|(key, record)| file.reads(key, record));
-        Ok(self.served.files.iter().filter(is_reader).collect())
+            .unwrap_or_default())
     }
 
     /// Whether the container asks for a route, or the user's own proxy reads its service.
     pub(crate) fn is_served(&self, container: &Container) -> bool {
-        self.proxied.contains(container.service())
+        self.proxied.contains_key(container.service())
             || self.node.wants_route(&container.labels(), &container.env())
     }
 
-    /// The same for a service, according to the file or a present container.
+    /// Whether the container is served, or its service names a test request.
+    pub(crate) fn is_tested(&self, container: &Container) -> bool {
+        let service = self.project.services.get(container.service());
+        self.is_served(container) || service.is_some_and(|service| service.test.is_some())
+    }
+
+    /// The test requests for a container that gets these records.
+    pub(crate) fn targets(
+        &self,
+        container: &Container,
+        records: &BTreeMap<String, Record>,
+    ) -> Vec<Target> {
+        let service = self.project.services.get(container.service());
+        let sources = Sources {
+            served: &self.served,
+            former_key: self.proxied.get(container.service()).map(String::as_str),
+            named: service.and_then(|service| service.test.as_ref()?.as_ref().ok()),
+        };
+        Target::all_of(container, records, sources)
+    }
+
+    /// Whether a service is served, according to the file or a present container.
     pub(crate) fn is_service_served(&self, name: &str, containers: &[Container]) -> bool {
         let service = &self.project.services[name];
         self.node.wants_route(&service.labels, &service.env())

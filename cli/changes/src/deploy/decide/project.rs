@@ -1,4 +1,4 @@
-//! [pure] A project as `docker compose config --format json` prints it. Compose has already merged its files, replaced its
+//! [pure] A project as `docker compose config` prints it. Compose has already merged its files, replaced its
 //! variables and expanded the short forms.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::Value;
+
+use super::test_request::TestRequest;
 
 /// Mounts that are often writable and hold no data, by the end of their source.
 pub(super) const NOT_DATA: [&str; 3] = [".sock", "/etc/localtime", "/etc/timezone"];
@@ -57,6 +59,9 @@ pub(crate) struct Service {
     secrets: Vec<Value>,
     pre_start: Vec<Value>,
     pre_stop: Vec<Value>,
+    /// The error says why the extension is invalid.
+    #[serde(rename = "x-muster", deserialize_with = "TestRequest::from_extension")]
+    pub(crate) test: Option<Result<TestRequest, String>>,
 }
 
 #[derive(Debug, Default, Deserialize)]

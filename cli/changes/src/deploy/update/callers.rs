@@ -50,7 +50,7 @@ impl Deployer<'_> {
             if !is_active
                 || !is_wanted(one.service())
                 || !one.is_running()
-                || !context.is_served(&one)
+                || !context.is_tested(&one)
             {
                 continue;
             }
@@ -64,7 +64,7 @@ impl Deployer<'_> {
             };
             routes
                 .targets
-                .extend(Target::all_of(&one, &forecast.records, &context.served));
+                .extend(context.targets(&one, &forecast.records));
             for record in forecast.records.into_values() {
                 let instance = InstanceKey::new(one.name(), &record.node);
                 instances

@@ -16,9 +16,10 @@ use tokio::time::{Instant, sleep};
 use crate::deploy::access::context::Deployer;
 use crate::deploy::access::sockets;
 use crate::deploy::decide::container::Container;
+use crate::deploy::decide::plan::names::project_of;
 use crate::deploy::decide::update::baseline::Baseline;
 use crate::deploy::decide::update::clients::Counts;
-use crate::deploy::decide::update::downtime::is_peer;
+use crate::deploy::decide::update::downtime::{compose_service, is_peer};
 use crate::deploy::decide::update::drain::{Drain, Progress};
 use crate::deploy::decide::update::observation::{ContainerState, Observation};
 use crate::deploy::decide::update::options::Options;
@@ -26,7 +27,6 @@ use crate::deploy::decide::update::readiness::Startup;
 use crate::deploy::terminal::say;
 
 use crate::errors::{InstanceKey, Requests, Routed, SETTLE};
-use crate::probe::Target;
 use crate::prober::Prober;
 use crate::store::{POLL_INTERVAL, patiently};
 
@@ -256,7 +256,7 @@ impl Deployer<'_> {
             .await
             .map_err(Failure::new)?;
         if let Some(forecast) = forecast {
-            state.targets = Target::all_of(container, &forecast.records, served);
+            state.targets = self.context.targets(container, &forecast.records);
             for (key, record) in forecast.records {
                 self.read_service(&key, &record.name, stored).await?;
                 let mut usages = stored.reports.usages.values();
@@ -296,6 +296,17 @@ impl Deployer<'_> {
                     record.name.clone(),
                     format!("{:?} {:?}", record.tags, record.meta),
                 );
+                let is_foreign = |other: &Record| {
+                    other.name == record.name
+                        && (project_of(other), compose_service(other))
+                            != (project_of(&record), compose_service(&record))
+                };
+                if !stored.records.values().any(is_foreign) {
+                    let files = served.files_of(&key, &record);
+                    state
+                        .readers
+                        .extend(files.map(|file| (record.name.clone(), file.name.clone())));
+                }
                 for file in &stored.served.files {
                     if let Some(is_listed) = file.lists(&key).filter(|_| protocol.is_some()) {
                         *state

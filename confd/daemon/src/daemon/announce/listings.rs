@@ -3,21 +3,28 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use catalog::agent::{CONTENTS_MAX, Listing, Protocol};
 use catalog::served::folder_of;
 use confd_decide::listing::{Files, Reload, servers_of};
+use confd_decide::passes::Passes;
 use confd_decide::proxy::Proxy;
 use confd_decide::reload::Driver;
 use confd_deliver::drivers;
+use confd_templates::render::directives;
 
+use super::configurations::{Configurations, Part};
 use super::sessions::are_idle;
 use crate::daemon::status::Status;
 
 /// After a signal or a command, the old workers accept requests until the proxy has read its file. nginx needs about
 /// 200 ms for 1,000 routes.
 const HANDOVER: Duration = Duration::from_secs(1);
+
+/// A site that the user edits by hand is noticed within this time.
+const PASSES_INTERVAL: Duration = Duration::from_secs(5);
 
 /// By the name of the resource.
 #[derive(Default)]
@@ -32,6 +39,11 @@ struct Tracked {
     counts: BTreeMap<String, (SocketAddr, Count)>,
     /// The folders of the services to which the proxy only copies bytes. The file no longer says so once it has no server of one.
     tcp: BTreeSet<String>,
+    /// Only for a proxy's file with contents.
+    part: Option<Part>,
+    /// The sites of the configuration that includes the file, and when they were read.
+    passes: Option<Arc<Passes>>,
+    passes_read_at: Option<Instant>,
 }
 
 #[derive(Clone, Copy)]
@@ -54,6 +66,54 @@ impl Listings {
             tracked.count().await;
             self.0.insert(name, tracked);
         }
+        // The first status with a server has its site too.
+        if self.passes_due_at().is_some_and(|at| at <= Instant::now()) {
+            self.read_passes().await;
+        }
+    }
+
+    /// Waits until the sites around a file have changed. Safe to cancel.
+    pub(super) async fn passes_changed(&mut self) {
+        while let Some(at) = self.passes_due_at() {
+            tokio::time::sleep_until(at.into()).await;
+            if self.read_passes().await {
+                return;
+            }
+        }
+        std::future::pending::<()>().await;
+    }
+
+    fn passes_due_at(&self) -> Option<Instant> {
+        let parts = self.0.values().filter(|tracked| tracked.part.is_some());
+        let read_at = parts.map(|tracked| tracked.passes_read_at).min()?;
+        Some(read_at.map_or_else(Instant::now, |at| at + PASSES_INTERVAL))
+    }
+
+    /// Returns whether any have changed.
+    async fn read_passes(&mut self) -> bool {
+        let parts: Vec<Option<Part>> = self
+            .0
+            .values()
+            .map(|tracked| tracked.part.clone())
+            .collect();
+        let reading = tokio::task::spawn_blocking(move || {
+            let mut all = Configurations::default();
+            parts
+                .iter()
+                .map(|part| all.passes_around(part.as_ref()?))
+                .collect::<Vec<_>>()
+        });
+        let (mut found, mut has_changed) = (reading.await.unwrap_or_default().into_iter(), false);
+        for tracked in self.0.values_mut() {
+            tracked.passes_read_at = tracked.part.as_ref().map(|_| Instant::now());
+            let earlier = std::mem::replace(&mut tracked.passes, found.next().flatten());
+            if earlier != tracked.passes {
+                tracked.listing.contents = tracked.files.contents(tracked.passes.as_deref());
+                tracked.note_tcp_services();
+                has_changed = true;
+            }
+        }
+        has_changed
     }
 
     pub(super) fn is_counting(&self) -> bool {
@@ -99,23 +159,18 @@ impl Tracked {
         let (listing, to_count) = files.listing();
         let known = std::mem::replace(&mut self.listing, listing).contents;
         let known = known.filter(|_| self.files.running == files.running);
-        self.listing.contents = known.or_else(|| files.contents());
-        if let Some(contents) = &self.listing.contents {
-            let read: BTreeSet<&str> = files
-                .running
-                .iter()
-                .flat_map(|file| file.read.records.iter())
-                .map(|(key, _)| folder_of(key))
-                .collect();
-            self.tcp.retain(|folder| {
-                read.contains(folder.as_str()) && !contents.protocols.contains_key(folder)
-            });
-            let tcp = contents
-                .protocols
-                .iter()
-                .filter(|(_, protocol)| **protocol == Protocol::Tcp);
-            self.tcp.extend(tcp.map(|(folder, _)| folder.clone()));
+        if known.is_none() {
+            self.listing.contents = files.contents(self.passes.as_deref());
+            self.part = self
+                .listing
+                .contents
+                .as_ref()
+                .and_then(|_| part_of(files, &dest));
+        } else {
+            self.listing.contents = known;
         }
+        self.files = files.clone();
+        self.note_tcp_services();
         if files.is_stuck && !files.has_current_instances && files.running.is_none() {
             for path in files.unclaimed.iter().cloned().chain([dest.into()]) {
                 if let Ok(Ok(on_disk)) = tokio::task::spawn_blocking(|| std::fs::read(path)).await {
@@ -141,6 +196,26 @@ impl Tracked {
             .retain(|key, (address, _)| to_count.get(key) == Some(address));
         for (key, address) in to_count {
             self.counts.entry(key).or_insert_with(|| (address, first()));
+        }
+    }
+
+    fn note_tcp_services(&mut self) {
+        if let Some(contents) = &self.listing.contents {
+            let read: BTreeSet<&str> = self
+                .files
+                .running
+                .iter()
+                .flat_map(|file| file.read.records.iter())
+                .map(|(key, _)| folder_of(key))
+                .collect();
+            self.tcp.retain(|folder| {
+                read.contains(folder.as_str()) && !contents.protocols.contains_key(folder)
+            });
+            let tcp = contents
+                .protocols
+                .iter()
+                .filter(|(_, protocol)| **protocol == Protocol::Tcp);
+            self.tcp.extend(tcp.map(|(folder, _)| folder.clone()));
         }
     }
 
@@ -192,6 +267,19 @@ impl Tracked {
         }
         listing
     }
+}
+
+fn part_of(files: &Files, dest: &str) -> Option<Part> {
+    let file = files.running.as_ref().filter(|file| file.is_proxy)?;
+    let is_nginx = directives::parse(&String::from_utf8_lossy(&file.text), None).is_ok();
+    let command = match &files.reload {
+        Reload::Driver(Driver::Nginx(nginx)) => nginx.command.as_str(),
+        _ => "",
+    };
+    Some(Part {
+        dest: dest.into(),
+        nginx_command: is_nginx.then(|| command.to_owned()),
+    })
 }
 
 /// The name, the destination and the renders of each resource that reads records.

@@ -126,10 +126,10 @@ impl Answers {
         Self::passing(responses, |(target, result)| target.fault(result).is_none())
     }
 
-    /// Records which targets answered with a status below 400. One with an invented `Host` never counts.
+    /// Records which targets answered with a status below 400. One with an invented `Host` counts only if it is named.
     pub(crate) fn successes(responses: &[Response]) -> Self {
         Self::passing(responses, |(target, result)| {
-            matches!(result, Ok(..400)) && !target.has_invented_host
+            matches!(result, Ok(..400)) && (target.is_named || !target.has_invented_host)
         })
     }
 

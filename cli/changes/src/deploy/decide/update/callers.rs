@@ -101,6 +101,7 @@ impl Fleet {
                     if is_tls { " over HTTPS" } else { "" }
                 ),
                 is_check: false,
+                is_named: false,
                 has_succeeded: false,
                 address,
                 is_tls,

@@ -129,29 +129,39 @@ pub(crate) fn undeclared_callers(
     })
 }
 
+/// How clients reach a service of the project.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Ways {
+    pub(crate) has_route: bool,
+    /// A file of the user's own proxy reads it.
+    pub(crate) is_proxied: bool,
+    pub(crate) is_linked: bool,
+}
+
 /// The plan's line about the downtime, or `None` for a service without known clients. `wait` is the waiting limit, or the reason
 /// why no request can wait.
 pub(crate) fn describe(
     project: &Project,
     name: &str,
-    is_served: impl Fn(&str) -> bool,
+    ways: impl Fn(&str) -> Ways,
     wait: Result<Duration, &str>,
 ) -> Option<String> {
     let group = project.group(name);
-    let mut routed = [group.clone(), dependents(project, name)].concat();
-    routed.retain(|one| is_served(one));
+    let affected = [group.clone(), dependents(project, name)].concat();
+    let those = |all: &[&str], has: fn(Ways) -> bool| {
+        let names: Vec<&str> = all.iter().copied().filter(|one| has(ways(one))).collect();
+        (!names.is_empty()).then(|| names.join(", "))
+    };
+    let waiting = [
+        those(&affected, |ways| ways.has_route)
+            .map(|names| format!("requests to the routes of {names}")),
+        those(&affected, |ways| ways.is_proxied && !ways.has_route)
+            .map(|names| format!("new connections from your own proxy to {names}")),
+        those(&group, |ways| ways.is_linked)
+            .map(|names| format!("new connections from `muster link` to {names}")),
+    ];
+    let waiting: Vec<String> = waiting.into_iter().flatten().collect();
     let members = group.iter().map(|member| &project.services[*member]);
-    let mut waiting = Vec::new();
-    if !routed.is_empty() {
-        waiting.push(format!("requests to the routes of {}", routed.join(", ")));
-    }
-    // A link can lead only to a service that has the label `muster.name`.
-    if members
-        .clone()
-        .any(|one| one.labels.contains_key("muster.name"))
-    {
-        waiting.push("new connections through links".to_owned());
-    }
     let ports = BTreeSet::from_iter(
         members
             .flat_map(|one| one.host_ports())
@@ -291,10 +301,15 @@ mod tests {
     fn the_plan_says_which_clients_wait_and_which_have_the_gap() {
         let project = json!({"name": "shop", "services": {
             "front": {"depends_on": {"app": {}}}, "app": {"depends_on": {"db": {}}}, "worker": {},
-            "db": {"labels": {"muster.name": "db"}}, "mail": {"ports": [{"published": "25"}]},
+            "db": {}, "cache": {"labels": {"muster.name": "cache"}}, "mail": {"ports": [{"published": "25"}]},
         }});
         let project = serde_json::from_value(project).unwrap();
-        let line = |name, wait| describe(&project, name, |one| one == "front", wait);
+        let ways = |name: &str| Ways {
+            has_route: name == "front",
+            is_proxied: name == "cache",
+            is_linked: name == "db",
+        };
+        let line = |name, wait| describe(&project, name, ways, wait);
         for (name, wait, start) in [
             (
                 "front",
@@ -304,7 +319,12 @@ mod tests {
             (
                 "db",
                 Ok(LIMIT),
-                "requests to the routes of front and new connections through links wait",
+                "requests to the routes of front and new connections from `muster link` to db wait",
+            ),
+            (
+                "cache",
+                Ok(LIMIT),
+                "new connections from your own proxy to cache wait for up to 30s",
             ),
             (
                 "mail",

@@ -45,6 +45,8 @@ pub(crate) struct ContainerState {
     pub(crate) services: BTreeMap<String, String>,
     /// For each service and each proxy's file that follows the instances, whether the file has this container.
     pub(crate) listed: BTreeMap<(String, String), bool>,
+    /// Each service that no other Compose service has, with each proxy's file that reads it.
+    pub(crate) readers: BTreeSet<(String, String)>,
     pub(crate) open_ports: BTreeSet<u16>,
     /// All fixed ports on which the container listens, registered or not.
     pub(crate) listening: BTreeSet<u16>,
@@ -231,7 +233,16 @@ impl Observation {
             .iter()
             .flat_map(|state| state.services.keys())
             .collect();
-        let lost = before.proxied.iter().find(|name| !names.contains(name))?;
+        // After a rename, each file that had the old version must read the new name too.
+        let readers: BTreeSet<&String> = (self.new.iter().flat_map(|state| &state.readers))
+            .filter_map(|(service, file)| (!before.proxied.contains(service)).then_some(file))
+            .collect();
+        let is_renamed = |name: &String| {
+            let mut files = before.listed.iter().filter(|(service, _)| service == name);
+            !readers.is_empty() && files.all(|(_, file)| readers.contains(file))
+        };
+        let lost =
+            (before.proxied.iter()).find(|name| !names.contains(name) && !is_renamed(name))?;
         let instead = if names.is_empty() {
             "is not registered".to_owned()
         } else {
@@ -242,19 +253,19 @@ impl Observation {
             self.new.first()?.name
         );
         Some(Failure::new(text).hint(format!(
-            "check its labels, such as muster.name={lost} and muster.enable; if you mean that, pass --drop-routes"
+            "check its labels, such as muster.name={lost} and muster.enable; to rename the service, first let the template read both names; to remove it from the proxy, pass --drop-routes"
         )))
     }
 
     /// Describes a proxy's file that had the old version, and lacks the new one. The flag says whether the versions have the same
     /// attributes, so that the template probably lists only one instance.
     pub(crate) fn unlisted(&self, before: &Baseline) -> Option<(String, bool)> {
-        let missing = before.listed.iter().filter(|pair| {
-            self.new
-                .iter()
-                .filter_map(|state| state.listed.get(pair))
-                .max()
-                == Some(&false)
+        let missing = before.listed.iter().filter(|(service, file)| {
+            let is_renamed = (self.new.iter()).all(|state| !state.services.contains_key(service));
+            let listed = self.new.iter().flat_map(|state| &state.listed);
+            let own = listed
+                .filter(|((name, other), _)| other == file && (name == service || is_renamed));
+            own.map(|(_, is_listed)| *is_listed).max() == Some(false)
         });
         let described = missing.map(|(service, file)| {
             let attributes = |states: &[ContainerState]| {

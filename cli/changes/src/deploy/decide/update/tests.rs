@@ -143,6 +143,7 @@ pub(crate) fn probe(service: &str, second: u64, failing: &std::ops::Range<u64>) 
             container: service.to_owned(),
             name: "its route".to_owned(),
             is_check: false,
+            is_named: false,
             has_succeeded: false,
             address: ([127, 0, 0, 1], 80).into(),
             is_tls: false,
@@ -272,6 +273,40 @@ fn a_version_gets_traffic_only_once_its_routes_answer_and_must_keep_answering() 
 }
 
 #[test]
+fn a_rename_is_accepted_once_each_file_reads_both_names_and_lists_the_new_version() {
+    let pair = |service: &str, file: &str| (service.to_owned(), file.to_owned());
+    let before = Baseline {
+        proxied: ["www".to_owned()].into(),
+        listed: [pair("www", "a"), pair("www", "b")].into(),
+        ..Baseline::default()
+    };
+    for (readers, listers, is_lost, is_awaited) in [
+        (&["a", "b"][..], &["a", "b"][..], false, false),
+        (&["a", "b"], &["a"], false, true),
+        (&["a"], &["a"], true, true),
+        (&[], &[], true, true),
+    ] {
+        let new = ContainerState {
+            services: [pair("site", "")].into(),
+            readers: readers.iter().map(|file| pair("site", file)).collect(),
+            listed: ["a", "b"]
+                .map(|file| (pair("site", file), listers.contains(&file)))
+                .into(),
+            ..ContainerState::default()
+        };
+        let seen = Observation {
+            new: vec![new],
+            ..Observation::default()
+        };
+        let found = (
+            seen.loss(&before, false).is_some(),
+            seen.unlisted(&before).is_some(),
+        );
+        assert_eq!(found, (is_lost, is_awaited), "{readers:?} {listers:?}");
+    }
+}
+
+#[test]
 fn a_caller_that_fails_after_the_stop_is_restarted_once() {
     for (failing, is_pending, expected) in [
         (0..0, false, "11 Draining/Serving, 19 passed"),
@@ -378,7 +413,13 @@ fn a_service_behind_a_link_is_judged_by_its_callers() {
         linked(false, 0..0)(second, seen);
         seen.callers = Routed::default();
     };
-    check(unseen, &["18 passed", "only exits and health"]);
+    check(
+        unseen,
+        &[
+            "18 passed",
+            "only that the new version kept running and failed no health check",
+        ],
+    );
 }
 
 #[test]

@@ -271,14 +271,10 @@ impl Update {
             .any(|state| !state.proxied.is_empty());
         let is_refused =
             |probe: &Probe| probe.status == Some(400) && probe.target.has_invented_host;
-        let checked = match (observation.probes.is_empty(), is_proxied) {
-            (false, true) if observation.probes.iter().all(is_refused) => {
-                "only its ports, exits and health: it answers 400 to `Host: localhost`; give nginx's template a server_name, or the service a health check"
-            }
-            (true, true) => "its ports, exits and health",
-            (true, false) => "exits and health",
-            (false, true) => "its test requests, exits and health",
-            (false, false) => "its own requests to the routes, exits and health",
+        let checked = if observation.probes.iter().all(is_refused) {
+            "that the new version kept running and failed no health check"
+        } else {
+            "that the new version kept running and passed the test requests"
         };
         let Tally { requests, errors } = difference(sum(&observation.new), self.unready);
         let requests = requests
@@ -296,7 +292,7 @@ impl Update {
             .harm_to_callers(observation)
             .filter(|_| self.options.is_stop_first || !has_route);
         let line = match (has_route, requests, self.was_called) {
-            (_, 0, false) if is_proxied && !self.options.is_first => Some(format!("muster does not see the responses of your own proxy, so it checked {checked}")),
+            (_, 0, false) if is_proxied && !self.options.is_first => Some(format!("muster checked {checked}; it cannot count the errors that clients of your own proxy got")),
             (true, 0, _) if uncounted.is_some() => None,
             (true, 0, _) => Some(format!("no request came during the monitoring period, so muster checked only {checked}")),
             (true, ..) => Some(format!("the new version answered {requests} requests, {errors} of them with 5xx{refused}")),
@@ -304,7 +300,7 @@ impl Update {
             (false, _, true) if !self.restarted.is_empty() => Some("warning: its callers failed requests until they were restarted".to_owned()),
             _ if harm.is_some() => None,
             (false, _, true) => Some("it has no route, so muster monitored those of its callers; their share of 5xx did not rise during the monitoring period".to_owned()),
-            (false, _, false) => Some(format!("muster saw none of its responses, and checked only {checked}")),
+            (false, _, false) => Some(format!("muster saw no request of a client, and checked only {checked}")),
         };
         let uncounted =
             uncounted.filter(|_| (has_route && !is_proxied) || requests > 0 || self.was_called);
