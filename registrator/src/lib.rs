@@ -20,7 +20,7 @@ pub use cli::verb::clap_command as declared_verb;
 pub use cli::verb::main;
 pub use cli::verb::node;
 pub use cli::verb::with_etcdctl_env as with_client_variables;
-pub use cli::verb::{own_proxy, plan, report};
+pub use cli::verb::{local, own_proxy, plan, report};
 pub use daemon::run::{Agent, StartError};
 pub use decide::status::Status;
 pub use observe::hung_proxy::is_hung as is_proxy_hung;

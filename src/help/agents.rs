@@ -48,7 +48,7 @@ const CONFD: &[Group] = &[
         "proxy-* trusted-proxies route-* private-networks",
     ),
     ("Certificates", "", "acme* sealing-key private-domains"),
-    ("For subcommands", "", "explain json to additions"),
+    ("For subcommands", "", "from explain json to additions"),
 ];
 
 const REGISTRATOR: &[Group] = &[
@@ -152,8 +152,8 @@ fn for_verb(confd: Command, verb: Verb) -> Command {
     let (operand, flags, example) = match verb {
         Verb::Init => (
             "[nginx|haproxy|env]",
-            ["confdir", ""],
-            "haproxy --confdir front",
+            ["confdir", "from"],
+            "--from /etc/nginx/nginx.conf",
         ),
         Verb::Diff => ("[RESOURCE]", [READING, "json state-dir"], "--confdir confd"),
         Verb::Render => (
@@ -183,7 +183,7 @@ fn for_verb(confd: Command, verb: Verb) -> Command {
     let call = format!("muster confd {}", value.get_name());
     confd
         .mut_args(|flag| match flags.iter().any(|names| is_among(&flag, names)) {
-            true if verb == Verb::Init => flag.help("Folder to write into [default: ./confd]"),
+            true if verb == Verb::Init && is_among(&flag, "confdir") => flag.help("Folder to write into [default: ./confd]"),
 true if is_among(&flag, "listen") => flag.help("With --explain: the running agent's status address"),
 true if is_among(&flag, "startup-timeout") => flag.help("How long to wait for the store [default: 30s]"),
 true => flag,

@@ -1,6 +1,7 @@
 //! confd on real files and real commands: its output, and its behaviour when something about a template, a check, a reload or the
 //! store is wrong. Each test runs against our store and against a real etcd.
 
+mod adopt;
 mod consul_template;
 mod dialects;
 mod drains;

@@ -32,6 +32,11 @@ pub enum Format {
 /// Line number and message.
 type Fault = (usize, String);
 
+/// Like [`Format::check`], with the line apart from the message.
+pub fn check_haproxy(text: &str) -> Result<(), (usize, String)> {
+    haproxy::check(text)
+}
+
 impl Format {
     /// Valid values of `output_format`, including the spellings of confd's fork.
     pub const NAMES: &'static [&'static str] = &[

@@ -1,6 +1,7 @@
 //! Pure: Resources, and the state machine that decides when each is rendered, checked, replaced and reloaded.
 
 pub mod additions;
+pub mod adoption;
 pub mod agent;
 pub mod bundle;
 pub mod change;
@@ -32,5 +33,6 @@ pub mod saved_keys;
 pub mod secrecy;
 pub mod served_keys;
 pub mod servers;
+pub mod sites;
 mod turnover;
 pub mod vars;

@@ -277,6 +277,9 @@ pub struct Listing {
     /// Absent if the file is not known, or beyond [`CONTENTS_MAX`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub contents: Option<Contents>,
+    /// The sites whose servers the file has; limited by [`crate::site::ENTRIES_MAX`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub sites: Vec<crate::site::Site>,
 }
 
 impl Listing {

@@ -1,7 +1,7 @@
 //! The registry's data formats: the record, its keys and values, and the layouts. A type belongs here if writers and
 //! readers of the registry must agree on it. All functions are pure: no Docker, no store, no clock.
 //!
-//! Each module imports only from those before it: `text`, `reason`, `hash`, `timestamp`, `instance`, `domain`, `change`, `route`, `certificate`, `record`, `stand_in`, `merged`, `bypass`, `table`, `layout`, `prometheus`, `unconfirmed`, `single`, `names`, `overrides`, `fleet`, `reach`, `grant`, `relay`, `report`, `agent`, `expected`, `usage`, `served`, `connection`, `drain`, `traffic`.
+//! Each module imports only from those before it: `text`, `reason`, `hash`, `timestamp`, `instance`, `domain`, `change`, `route`, `certificate`, `record`, `stand_in`, `merged`, `bypass`, `table`, `layout`, `prometheus`, `unconfirmed`, `single`, `names`, `overrides`, `fleet`, `reach`, `grant`, `relay`, `report`, `site`, `agent`, `expected`, `usage`, `served`, `connection`, `drain`, `traffic`.
 
 pub mod agent;
 pub mod bypass;
@@ -28,6 +28,7 @@ pub mod report;
 pub mod route;
 pub mod served;
 pub mod single;
+pub mod site;
 pub mod stand_in;
 pub mod table;
 pub mod text;

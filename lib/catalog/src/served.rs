@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use crate::agent::{Agent, Confd, Contents, Listing, Protocol};
 use crate::record::Record;
 use crate::relay::is_loopback;
+use crate::site::Site;
 
 /// A server on one of these ports speaks HTTP, unless its proxy's file says otherwise. A file with only an upstream says nothing.
 const HTTP_PORTS: [u16; 8] = [80, 3000, 4000, 5000, 8000, 8080, 8081, 8888];
@@ -108,6 +109,23 @@ impl Served {
         contents
             .find_map(|contents| contents.hosts.get(folder_of(key)))
             .map(String::as_str)
+    }
+
+    /// The sites that may get a request, each with the file that has its servers. The path `/` stands for the whole host.
+    #[must_use]
+    pub fn sites(&self, host: &str, path: &str) -> Vec<(&ProxyFile, &Site)> {
+        let mut found: Vec<(&ProxyFile, &Site)> = Vec::new();
+        for file in &self.files {
+            found.extend(file.listing.sites.iter().map(|site| (file, site)));
+        }
+        let best = found.iter().filter_map(|(_, site)| site.rank(host)).max();
+        found.retain(|(_, site)| best.is_some() && site.rank(host) == best);
+        if path != "/" {
+            let prefixes = found.iter().map(|&(_, site)| &site.path);
+            let longest = prefixes.filter(|prefix| path.starts_with(*prefix)).max();
+            found.retain(|(_, site)| Some(&site.path) == longest || !site.path.starts_with('/'));
+        }
+        found
     }
 
     /// The relay's addresses that the files have for this record, each with the host on which it is valid.
@@ -241,6 +259,46 @@ mod tests {
                 Some(expected)
             );
             assert_eq!(served(&listing).protocol("/s/db/a", &record(port)), None);
+        }
+    }
+
+    #[test]
+    fn the_best_host_name_and_the_longest_path_win() {
+        let sites = [
+            ("a.test", "/", "web"),
+            ("a.test", "/api/", "api"),
+            ("*.test", "/", "wide"),
+            ("www.*", "/", "www"),
+            ("*", "/", "default"),
+        ];
+        let sites = sites.map(|(host, path, upstream)| Site {
+            hosts: vec![host.to_owned()],
+            path: path.to_owned(),
+            upstream: upstream.to_owned(),
+            ..Site::default()
+        });
+        let file = ProxyFile {
+            name: String::new(),
+            node: String::new(),
+            listing: Listing {
+                sites: sites.into(),
+                ..Listing::default()
+            },
+            is_stopped: false,
+            error: None,
+        };
+        let served = Served { files: vec![file] };
+        for (host, path, expected) in [
+            ("a.test", "/", &["web", "api"][..]),
+            ("a.test", "/api/items", &["api"]),
+            ("a.test", "/about", &["web"]),
+            ("b.test", "/", &["wide"]),
+            ("www.example", "/", &["www"]),
+            ("other.example", "/", &["default"]),
+        ] {
+            let found = served.sites(host, path);
+            let upstreams: Vec<&str> = found.iter().map(|(_, site)| &*site.upstream).collect();
+            assert_eq!(upstreams, expected, "{host}{path}");
         }
     }
 }

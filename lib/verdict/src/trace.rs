@@ -6,6 +6,7 @@ mod calls;
 mod front_ends;
 pub mod instances;
 pub mod relays;
+pub mod sites;
 mod traffic;
 
 use std::fmt::{Display, Write as _};

@@ -10,6 +10,7 @@ mod front_ends;
 mod inspector;
 mod lint;
 mod listeners;
+pub mod local;
 mod migration;
 mod networks;
 pub mod node;

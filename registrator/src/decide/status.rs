@@ -18,6 +18,7 @@ use serde::Serialize;
 use crate::decide::latency::{Latency, LatencySummary};
 use crate::decide::succession::Tenure;
 use crate::decide::work::Work;
+use crate::rules::desired::Demand;
 use crate::rules::first_copy::Applicant;
 use crate::rules::routes::ownership::Claimant;
 
@@ -34,6 +35,9 @@ pub struct Status {
     /// See [`catalog::agent::Registrator::on_demand`].
     #[serde(skip)]
     pub on_demand: bool,
+    /// The demand that the instances reflect. Not merged.
+    #[serde(skip)]
+    pub demand: Option<Demand>,
     /// See [`catalog::agent::Registrator::stand_ins`].
     #[serde(skip)]
     pub has_stand_ins: bool,

@@ -49,7 +49,7 @@ pub fn run(
     logging: &Logging,
     notes: &[String],
 ) -> Result<ExitCode, Failure> {
-    let (config, mut proxy) = args.resolve()?;
+    let (mut config, mut proxy) = args.resolve()?;
     // The variables of a service's environment must not disturb `confd lint` or `--proxy-stop`.
     let runs_agent = config.request.is_none() && !args.front.proxy_stop;
     let acme = args.acme.options()?.filter(|_| runs_agent);
@@ -86,6 +86,8 @@ pub fn run(
     if args.front.proxy_stop {
         return stop_proxy(config.state_dir.as_deref());
     }
+    let containers = Box::pin(crate::containers::for_command(&args.confd, &config));
+    config.containers = runtime.block_on(containers)?.map(Arc::new);
     let mut orderer = None;
     let prepare = |mut config: confd::Config| {
         if let Some(options) = &proxy {

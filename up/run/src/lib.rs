@@ -11,6 +11,7 @@ mod board;
 mod causes;
 mod closed_port;
 pub mod confd_command;
+mod containers;
 mod counts;
 mod demand;
 mod display;

@@ -140,21 +140,23 @@ impl Parts {
             config.state_dir = Some(settings.data_dir.clone());
             config.is_in_fleet = self.store.is_some();
             config.rules.has_stand_ins = settings.relay.is_some();
+            let mut demands = None;
             if let Some((fleet, _)) = &self.store {
                 config.fleet_address = fleet.own_address();
                 if let (Some(grants), Some(relay)) = (&grants, &settings.relay)
                     && !config.rules.has_proxy
                 {
-                    config.unpublished = super::demand::follow(
-                        relay,
-                        settings.dns.is_some(),
-                        grants.unpublished.subscribe(),
-                    );
+                    let has_relay = grants.unpublished.subscribe();
+                    let followed = super::demand::follow(relay, settings.dns.is_some(), has_relay);
+                    (demands, config.unpublished) = (Some(followed.0), followed.1);
                 }
             }
             let agent = Registrator::start(config)
                 .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
             let status = agent.status();
+            if let Some(demands) = demands {
+                demands.serve(&settings.data_dir, status.clone());
+            }
             if let Some(store) = &settings.store {
                 tokio::spawn(report_cut_off(
                     status.clone(),

@@ -2,6 +2,7 @@
 //! Only `rollback` and `clear-addresses` change a destination file.
 
 pub mod additions;
+mod adopt;
 mod cases;
 mod clearing;
 pub mod diff;
@@ -62,6 +63,7 @@ pub(crate) async fn run(request: &Request, config: &Config) -> ExitCode {
         warn_of_layout(config);
     }
     let result = match request.verb {
+        Verb::Init if let Some(file) = &request.from => Box::pin(adopt::run(config, file)).await,
         Verb::Init => init::run(config),
         Verb::Diff => diff::run(config, request.json).await,
         Verb::Render => rendering::run(config, request.explain).await,
@@ -200,7 +202,11 @@ pub(crate) async fn snapshot(
         Ok(Some(snapshot)) => {
             // The agent makes the same check before it renders.
             let boot = agent::process::boot_id();
-            return Ok(with_ended_down(boot, snapshot, place::is_present));
+            let mut snapshot = with_ended_down(boot, snapshot, place::is_present);
+            if let Some(containers) = &config.containers {
+                containers.complete(&mut snapshot);
+            }
+            return Ok(snapshot);
         }
         Ok(None) => "the backend has stopped".to_owned(),
         Err(_) => status.borrow().error.clone().unwrap_or_default(),

@@ -8,6 +8,7 @@ pub(super) mod orders;
 mod presence;
 mod proxies;
 mod sessions;
+mod sites;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

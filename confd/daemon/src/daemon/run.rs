@@ -54,6 +54,7 @@ use self::additions::AdditionWatch;
 use self::addresses::Addresses;
 use self::certificates::CertificateWatch;
 use self::config_watcher::ConfigWatcher;
+pub(crate) use self::config_watcher::is_watched;
 pub use self::error::StartError;
 pub use self::handle::Agent;
 use self::handle::Request;
@@ -186,7 +187,8 @@ impl Runner {
                 config.accept_loss,
                 config.noop,
             )
-            .with_links(exec, relay.delivery.clone()),
+            .with_links(exec, relay.delivery.clone())
+            .with_registrator(&config),
             backend: Arc::from(backend),
             instances: Instances::default(),
             config,
@@ -326,6 +328,7 @@ impl Runner {
     /// Starts the effects, then releases the data of the resources that are gone.
     fn perform(&mut self, effects: &mut Vec<Effect>) {
         self.hold_restart();
+        self.jobs.follow_keys(self.machine.snapshot());
         for effect in effects.drain(..) {
             if let Effect::AwaitService { driver } = &effect {
                 self.absent_services.watch(driver.clone());

@@ -67,6 +67,9 @@ pub struct Args {
     /// haproxy or env
     #[arg(value_name = "NAME", conflicts_with = "resource")]
     pub subject: Option<PathBuf>,
+    /// With init: turn this configuration of nginx or haproxy into a template that follows its containers
+    #[arg(long, value_name = "FILE", conflicts_with = "subject")]
+    pub from: Option<PathBuf>,
     /// With render: show which line read which key at which revision; with --listen also the status of the agent there
     #[arg(long)]
     pub explain: bool,
@@ -152,8 +155,8 @@ pub struct Args {
     /// Timeout of reload_cmd; a resource can override it [default: 60s]
     #[arg(long, value_name = "TIME", env = "CONFD_RELOAD_CMD_TIMEOUT")]
     pub reload_cmd_timeout: Option<String>,
-    /// The container engine for the reload driver docker; a resource can override it [default:
-    /// unix:///var/run/docker.sock, else Podman's socket]
+    /// The container engine for init --from, render, diff and the reload driver docker; a resource can override it
+    /// [default: unix:///var/run/docker.sock, else Podman's socket]
     #[arg(long, value_name = "URL", env = "DOCKER_HOST")]
     pub docker_host: Option<String>,
     /// Compare every file with its render this often; 0 turns it off [default: 600s]
@@ -266,6 +269,8 @@ pub struct Config {
     /// The containers that this registrator sees, also without the store.
     pub own_containers:
         Option<tokio::sync::watch::Receiver<Option<confd_decide::own_containers::OwnContainers>>>,
+    /// For `init --from`, `render` and `diff`: what this host's engine runs.
+    pub containers: Option<Arc<confd_decide::adoption::Containers>>,
     /// Where the status is served.
     pub listen: Option<SocketAddr>,
     /// How long a file may be stale before the agent is no longer ready; `None` for no limit.
@@ -322,6 +327,7 @@ impl Config {
             node: None,
             registered: None,
             own_containers: None,
+            containers: None,
             listen: None,
             stale_max: None,
             log_level: "info".to_owned(),
@@ -396,6 +402,7 @@ impl Args {
                 explain: self.explain,
                 json: self.json,
                 to: self.to,
+                from: self.from.clone(),
             }),
             check_config: self.check_config,
             preflight: self.preflight,
@@ -425,6 +432,7 @@ impl Args {
             node: None,
             registered: None,
             own_containers: None,
+            containers: None,
             listen,
             stale_max: self.stale_max(&file)?,
             log_level: flag_or_file(&self.log_level, file.text("log-level")?)

@@ -60,6 +60,26 @@ fn is_configuration(text: &str) -> bool {
     first.is_some_and(|words| is_section(&words[0]) || words[0].starts_with('.'))
 }
 
+/// Tells a configuration of haproxy from one of nginx, also if it has errors.
+pub fn is_haproxy(text: &str) -> bool {
+    text.lines()
+        .flat_map(split_words)
+        .any(|words| match &words[..] {
+            [section] => section == "global" || section == "defaults",
+            [section, name, rest @ ..] if !words.concat().contains([';', '{']) => match section
+                .as_str()
+            {
+                "frontend" | "backend" => true,
+                // nginx's `listen` has a port, or may lack its `;` by mistake.
+                "listen" => {
+                    rest.len() < 3 && name.starts_with(char::is_alphabetic) && !name.contains(':')
+                }
+                _ => false,
+            },
+            _ => false,
+        })
+}
+
 pub(crate) fn is_section(word: &str) -> bool {
     SECTIONS.contains(&word)
 }

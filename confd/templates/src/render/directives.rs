@@ -2,6 +2,7 @@
 //! comments are dropped, except a [`MARK`]. The rules follow nginx's tokenizer; it knows no directive's meaning.
 
 use std::fmt::Write as _;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Real files have five levels. The limit bounds the recursion of every walk over the tree.
@@ -19,6 +20,8 @@ pub struct Directive {
     pub words: Vec<String>,
     pub block: Option<Vec<Self>>,
     pub line: usize,
+    /// Its bytes in the parsed text, with the `;` or the block.
+    pub span: Range<usize>,
     /// The file that it was copied from, which is printed in a comment with the line.
     pub file: Option<Arc<str>>,
     /// The rest of the [`MARK`] before it. Only a template sets one.
@@ -27,6 +30,8 @@ pub struct Directive {
 
 struct Reader<'a> {
     rest: &'a str,
+    /// The bytes before `rest`.
+    offset: usize,
     line: usize,
     file: Option<Arc<str>>,
     /// For the next directive.
@@ -87,6 +92,7 @@ pub fn find<'a>(block: &'a [Directive], name: &str) -> Option<&'a Directive> {
 pub fn parse(text: &str, file: Option<&str>) -> Result<Vec<Directive>, Fault> {
     let mut reader = Reader {
         rest: text,
+        offset: 0,
         line: 1,
         file: file.map(Arc::from),
         mark: None,
@@ -142,12 +148,14 @@ impl<'a> Reader<'a> {
                 (word, _) => {
                     if is_empty {
                         (one.line, one.file) = (line, self.file.clone());
+                        one.span.start = self.offset - word.len();
                         one.mark = self.mark.take().map(Arc::from);
                     }
                     one.words.push(word.to_owned());
                     continue;
                 }
             }
+            one.span.end = self.offset;
             all.push(std::mem::take(&mut one));
         }
     }
@@ -155,6 +163,7 @@ impl<'a> Reader<'a> {
     fn take(&mut self, bytes: usize) -> &'a str {
         let taken;
         (taken, self.rest) = self.rest.split_at(bytes);
+        self.offset += bytes;
         self.line += taken.matches('\n').count();
         taken
     }

@@ -281,7 +281,7 @@ impl Reach {
     }
 
     /// Whether a record is of this host, whose name in records may differ from the kernel's.
-    fn is_here(&self, record: &Record) -> bool {
+    pub(crate) fn is_here(&self, record: &Record) -> bool {
         let is_other = (self.fleet.as_ref()).is_some_and(|fleet| fleet.is_other(&record.node, 0));
         self.place().is_some_and(|place| match &place.granted_on {
             Some(host) => *host == record.node,

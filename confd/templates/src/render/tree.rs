@@ -13,8 +13,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::agent::{Omission, Protected};
+use catalog::grant::RECORDS;
 use catalog::record::Record;
 use catalog::route::lock;
+use catalog::served::named_service;
 use catalog::table::Table;
 use store_client::mirror::{KeyState, Snapshot};
 use syntax::depth::{TooDeep, is_too_deep};
@@ -358,14 +360,17 @@ impl Reader {
         self.reads.record_glob(glob.clone());
         let from = format!("{}{}", self.scope.prefix, glob.literal_prefix());
         let found = self.snapshot.prefix(from.as_bytes());
-        let pairs: Vec<Pair> = found
+        let names_service = named_service(&from, RECORDS).is_some();
+        let pairs: Vec<(Pair, bool)> = found
             .filter_map(|(key, entry)| Some((self.scope.path(key)?, entry)))
-            .filter(|(path, entry)| {
-                !is_directory_marker(path, entry) && glob.matches(path) && is_shown(entry)
-            })
-            .map(|(path, entry)| pair(path, entry))
+            .filter(|(path, entry)| !is_directory_marker(path, entry) && glob.matches(path))
+            .map(|(path, entry)| (pair(path, entry), is_shown(entry)))
             .collect();
-        Ok(pairs.into_iter().map(|pair| self.shown(pair)).collect())
+        let shown = pairs.into_iter().filter_map(|(pair, is_shown)| {
+            (is_shown || (names_service && self.admits_unpublished(&pair)))
+                .then(|| self.shown(pair))
+        });
+        Ok(shown.collect())
     }
 
     /// Like [`Reader::gets`], but returns only the values, sorted by value as in confd.
@@ -477,6 +482,7 @@ impl Reader {
 }
 
 /// A template that reads records as plain keys does not expect those of unpublished ports, whose addresses only the relay reaches.
+/// Only a pattern that names the service gets those of this host.
 pub fn is_shown(entry: &KeyState) -> bool {
     !Record::is_unpublished_value(&entry.value)
 }

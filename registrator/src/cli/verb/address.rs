@@ -195,6 +195,10 @@ async fn trace_address(
     kv: &mut KvClient,
 ) -> Trace {
     let mut trace = Trace::default();
+    let has_route = service.is_some() || verdict.route_for(requested).is_some();
+    if !has_route && verdict.unrouted_for(requested).is_none() && trace.sites(keys, requested) {
+        return trace;
+    }
     let absent = Absent::new(keys, verdict, requested);
     let containers = trace_containers(&mut trace, host, requested, verdict, absent);
     if Box::pin(containers).await.is_some() {

@@ -12,14 +12,14 @@ use catalog::layout::{Kind, Layout, ParsedInstance};
 use catalog::reach::{Place, Source, Standing};
 use catalog::relay::is_loopback;
 use catalog::route::Route;
-use catalog::served::Served;
+use catalog::served::{Served, folder_of};
 use catalog::table::order;
 use futures::{StreamExt as _, stream};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use verdict::trace::instances::{Connection, Instance};
-use verdict::trace::{Trace, request};
+use verdict::trace::{Trace, request, sites};
 
 use super::inspector::{Inspector, override_store};
 use super::report::Report;
@@ -90,7 +90,11 @@ async fn trace(args: &Args, question: &Question<'_>) -> Option<Trace> {
         None if is_address => {
             let mut instances = select(&all, |_| true);
             let route = narrowest_route(name, all.values());
-            instances.retain(|instance| stands_for(name, route, instance, &served));
+            let of_sites = services_of_sites(name, &served);
+            instances.retain(|instance| {
+                stands_for(name, route, instance, &served)
+                    || (route.is_none() && of_sites.contains(folder_of(&instance.key)))
+            });
             instances
         }
         Some((inspector, container)) => {
@@ -229,6 +233,19 @@ fn narrowest_route<'a>(
         .flat_map(|record| &record.routes)
         .filter(|route| route.matches(&requested.host, &requested.path))
         .min_by_key(|route| order(route))
+}
+
+/// The prefixes of the services behind the sites that the user's own proxies have for an address.
+fn services_of_sites<'a>(address: &str, served: &'a Served) -> BTreeSet<&'a str> {
+    let requested = request(address)
+        .ok()
+        .filter(|_| !address.parse().is_ok_and(is_loopback));
+    let found = requested
+        .iter()
+        .flat_map(|route| served.sites(&route.host, &route.path));
+    found
+        .flat_map(|(file, site)| sites::services(file, site))
+        .collect()
 }
 
 /// Whether an address is the relay's for an instance, or its `route` leads to an instance that the user's own proxy reads.

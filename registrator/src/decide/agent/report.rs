@@ -38,6 +38,7 @@ impl Agent {
             addresses: self.rules.host.host_addresses().to_vec(),
             unpublished: self.rules.has_relay(),
             on_demand: self.rules.unpublished.is_some(),
+            demand: self.rules.unpublished.clone(),
             has_stand_ins: self.rules.has_stand_ins,
             is_updating: self.rules.overrides.has_update(&self.rules.node),
             engine: Link {

@@ -68,6 +68,11 @@ impl Demand {
         }
     }
 
+    #[must_use]
+    pub fn has_name(&self, name: &str) -> bool {
+        self.all || self.names.contains(&name.to_ascii_lowercase())
+    }
+
     /// Whether it asks for this service of the container. A route may call a login service by its container's name.
     pub(super) fn covers(&self, container: &Container, service: &str) -> bool {
         let compose = container.labels.get("com.docker.compose.service");
@@ -76,8 +81,7 @@ impl Demand {
             Some(container.name.as_str()),
             compose.map(String::as_str),
         ];
-        let is_named = |name: &str| self.names.contains(&name.to_ascii_lowercase());
-        self.all || names.into_iter().flatten().any(is_named)
+        names.into_iter().flatten().any(|name| self.has_name(name))
     }
 }
 

@@ -2,6 +2,7 @@
 //! The resource renders into the same folder, so it needs no root and replaces no file of the system.
 
 use std::io::{self, Write as _};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use confd_decide::agent::Fault;
@@ -45,6 +46,9 @@ const STARTERS: [Starter; 3] = [
     },
 ];
 
+/// The path, the text, and the mode unless the umask decides.
+pub(super) type NewFile<'a> = (PathBuf, &'a str, Option<u32>);
+
 struct Starter {
     name: &'static str,
     /// The name of the rendered file.
@@ -65,10 +69,7 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
             .with_hint("choose nginx, haproxy or env; --confdir DIR sets the folder"));
     };
     let folder = &config.confdir;
-    let failed = |error: io::Error| {
-        Fault::new(format!("write into {}: {error}", folder.display()))
-            .with_hint("choose a folder that you may write to with --confdir DIR")
-    };
+    let failed = |error: io::Error| write_fault(folder, &error);
     let out = std::path::absolute(folder.join("out")).map_err(failed)?;
     let dest = out.join(starter.file);
     let yaml = |path: &Path| serde_json::Value::from(path.to_string_lossy()).to_string();
@@ -82,18 +83,13 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
         (format!("tests/{name}.yaml"), starter.fixture),
         (format!("conf.d/{name}.yaml"), &resource),
     ]
-    .map(|(path, text)| (folder.join(path), text));
-    let mut paths = files.iter().map(|(path, _)| path).chain([&dest]);
-    if let Some(taken) = paths.find(|path| path.symlink_metadata().is_ok()) {
-        return Err(Fault::new(format!(
-            "{} already exists, so nothing was written",
-            taken.display()
-        ))
-        .with_hint("choose another folder with --confdir DIR"));
+    .map(|(path, text)| (folder.join(path), text, None));
+    if let Some(taken) = existing(files.iter().map(|(path, ..)| path).chain([&dest])) {
+        return Err(taken.with_hint("choose another folder with --confdir DIR"));
     }
     std::fs::create_dir_all(&out).map_err(failed)?;
     create_all(&files).map_err(failed)?;
-    for (path, _) in &files {
+    for (path, ..) in &files {
         super::print(&format!("wrote {}\n", path.display()));
     }
     let quoted = |path: &Path| shell_quote(&path.to_string_lossy()).unwrap_or_default();
@@ -111,13 +107,36 @@ fn exec(command: &str) -> String {
     format!("--exec {}", shell_quote(command).unwrap_or_default())
 }
 
+pub(super) fn write_fault(folder: &Path, error: &io::Error) -> Fault {
+    Fault::new(format!("write into {}: {error}", folder.display()))
+        .with_hint("choose a folder that you may write to with --confdir DIR")
+}
+
+/// The error for the first of these paths that exists.
+pub(super) fn existing<'a>(mut paths: impl Iterator<Item = &'a PathBuf>) -> Option<Fault> {
+    let taken = paths
+        .find(|path| path.symlink_metadata().is_ok())?
+        .display();
+    Some(Fault::new(format!(
+        "{taken} already exists, so nothing was written"
+    )))
+}
+
 /// Creates all files or none, so that the command can be repeated after an error.
-fn create_all(files: &[(PathBuf, &str)]) -> io::Result<()> {
+pub(super) fn create_all(files: &[NewFile<'_>]) -> io::Result<()> {
     let mut created = Vec::new();
-    let result = files.iter().try_for_each(|(path, text)| {
+    let result = files.iter().try_for_each(|(path, text, mode)| {
         path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
-        let mut file = std::fs::File::create_new(path)?;
+        let mut options = std::fs::File::options();
+        let mut file = options
+            .write(true)
+            .create_new(true)
+            .mode(mode.unwrap_or(0o666))
+            .open(path)?;
         created.push(path);
+        if let Some(mode) = mode {
+            file.set_permissions(std::fs::Permissions::from_mode(*mode))?;
+        }
         file.write_all(text.as_bytes())
     });
     if result.is_err() {

@@ -7,12 +7,14 @@ use std::time::{Duration, Instant};
 
 use catalog::agent::{CONTENTS_MAX, Listing, Protocol};
 use catalog::served::folder_of;
+use catalog::site::ENTRIES_MAX;
 use confd_decide::listing::{Files, Reload, servers_of};
 use confd_decide::proxy::Proxy;
 use confd_decide::reload::Driver;
 use confd_deliver::drivers;
 
 use super::sessions::are_idle;
+use super::sites::SiteFinder;
 use crate::daemon::status::Status;
 
 /// After a signal or a command, the old workers accept requests until the proxy has read its file. nginx needs about
@@ -44,11 +46,24 @@ enum Count {
 impl Listings {
     pub(super) async fn update(&mut self, all: Vec<(String, String, Files)>) {
         let mut before = std::mem::take(&mut self.0);
+        let (mut finder, mut room) = (SiteFinder::default(), ENTRIES_MAX);
         for (name, dest, files) in all {
             let mut tracked = before.remove(&name).unwrap_or_default();
             if tracked.files != files {
-                tracked.adopt(&files, dest).await;
+                let mut sites = std::mem::take(&mut tracked.listing.sites);
+                tracked.adopt(&files, dest.clone()).await;
+                if tracked.files.running != files.running {
+                    sites = match tracked.listing.contents.as_ref().filter(|_| room > 0) {
+                        Some(contents) => finder.sites(&files, dest.as_ref(), contents).await,
+                        None => Vec::new(),
+                    };
+                }
+                tracked.listing.sites = sites;
             }
+            tracked.listing.sites.retain(|site| {
+                room = room.saturating_sub(1 + site.servers.len());
+                room > 0
+            });
             // Also if they are equal, so that the next comparison finds the same pointers.
             tracked.files = files;
             tracked.count().await;

@@ -1,6 +1,7 @@
 //! Watches the configuration directory.
 //! A burst of file events, such as an editor produces, is reported as one change.
 
+use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -32,6 +33,14 @@ pub(super) struct ConfigWatcher {
     /// `None` if nothing is watched.
     watcher: Option<FileWatcher>,
     problem: Option<String>,
+    /// A shared lock on `conf.d`, for [`is_watched`]. A lock on the directory itself would delay the event of its removal.
+    lock: Option<File>,
+}
+
+/// Whether a running confd reads this directory, also from a container or as another user.
+pub(crate) fn is_watched(directory: &Path) -> bool {
+    let folder = File::open(directory.join("conf.d"));
+    folder.is_ok_and(|folder| matches!(folder.try_lock(), Err(TryLockError::WouldBlock)))
 }
 
 impl ConfigWatcher {
@@ -45,6 +54,7 @@ impl ConfigWatcher {
             search: JoinSet::new(),
             watcher: None,
             problem: None,
+            lock: None,
         }
     }
 
@@ -96,6 +106,7 @@ impl ConfigWatcher {
                     changes: Some(sender),
                     search: JoinSet::new(),
                     watcher: Some(watcher),
+                    lock: None,
                     problem: slow.map(|slow| format!("{} ({})", slow.message, slow.hint)),
                 };
                 this.search_beyond(target);
@@ -127,6 +138,8 @@ impl ConfigWatcher {
 
     /// Ends an earlier search. A new one reports a change when the directory's path no longer leads to `target`.
     fn search_beyond(&mut self, target: Option<PathBuf>) {
+        let folder = File::open(self.directory.join("conf.d")).ok();
+        self.lock = folder.filter(|folder| folder.try_lock_shared().is_ok());
         self.search = JoinSet::new();
         let is_direct = target.is_some() && target == std::path::absolute(&self.directory).ok();
         if let Some(changes) = self.changes.clone().filter(|_| !is_direct) {

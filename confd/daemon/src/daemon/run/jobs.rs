@@ -4,6 +4,7 @@
 //! version of the resource that it started with. `steps.rs` and `servers.rs` have one method per effect, and `log.rs` logs the results.
 
 mod checks;
+mod demand;
 mod log;
 mod servers;
 mod steps;
@@ -28,6 +29,7 @@ use confd_templates::render::reads::{SecretFiles, SideFiles};
 use store_client::mirror::Snapshot;
 use tokio::sync::mpsc;
 
+use self::demand::{Asking, Registrator};
 use self::storage::Storage;
 use super::listeners::Delivery;
 use super::preview::SecretsFinder;
@@ -58,6 +60,8 @@ pub(super) struct StepResult {
     output: String,
     staged: Vec<Staged>,
     elapsed: Duration,
+    /// The keys of a render, with the records that were registered because of it.
+    completed_keys: Option<Snapshot>,
 }
 
 /// The data of a running pass.
@@ -79,6 +83,7 @@ struct Job {
     /// The files in which the last successful render has put a secret.
     secret_files: SecretFiles,
     staged: Vec<Staged>,
+    asking: Asking,
 }
 
 pub(super) struct Jobs {
@@ -126,6 +131,7 @@ pub(super) struct Jobs {
     /// Channel to the supervisor of the `--exec` service.
     exec: Option<Link>,
     relay: Option<Delivery>,
+    registrator: Option<Registrator>,
 }
 
 impl Jobs {
@@ -167,6 +173,7 @@ impl Jobs {
             ready: VecDeque::new(),
             exec: None,
             relay: None,
+            registrator: None,
         }
     }
 
@@ -279,11 +286,16 @@ impl Jobs {
 
     /// Waits for the next finished step. Cancel safe.
     pub(super) async fn step_finished(&mut self) -> Option<StepResult> {
-        let mut finished = match self.ready.pop_front() {
-            Some(finished) => finished,
-            None => self.results.recv().await?,
+        let mut finished = loop {
+            let finished = match self.ready.pop_front() {
+                Some(finished) => finished,
+                None => self.results.recv().await?,
+            };
+            self.running_steps -= 1;
+            if let Some(finished) = self.with_demanded_records(finished) {
+                break finished;
+            }
         };
-        self.running_steps -= 1;
         let verification = self.verifications.get(&finished.name);
         if verification.is_some_and(|(pass, _)| *pass == finished.pass) {
             self.verifications.remove(&finished.name);
@@ -479,6 +491,7 @@ impl Jobs {
                     output,
                     staged: Vec::new(),
                     elapsed: Duration::ZERO,
+                    completed_keys: None,
                 })
                 .await;
         });
@@ -495,5 +508,6 @@ fn run_timed(name: String, pass: u64, work: impl FnOnce() -> (Done, Vec<Staged>)
         output: String::new(),
         staged,
         elapsed: started.elapsed(),
+        completed_keys: None,
     }
 }

@@ -1,5 +1,7 @@
 //! The verbs of the command line, and their flags.
 
+use std::path::PathBuf;
+
 use confd_decide::child::Settings;
 
 use super::{Args, ConfigError, File};
@@ -8,7 +10,7 @@ use super::{Args, ConfigError, File};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Verb {
     /// Write a first resource, template and fixture for nginx (the default), haproxy or env, a program's environment;
-    /// overwrites nothing
+    /// or adopt your own configuration; overwrites nothing
     Init,
     /// Show what would change in the files, with secrets redacted; exits 0 if nothing, 2 on changes, 1 if there are
     /// only errors
@@ -48,6 +50,8 @@ pub struct Request {
     pub json: bool,
     /// For `rollback`: the generation to restore.
     pub to: Option<u64>,
+    /// For `init`: the configuration to adopt.
+    pub from: Option<PathBuf>,
 }
 
 impl Args {
@@ -80,6 +84,10 @@ impl Args {
                         Some(Verb::Diff | Verb::Lint | Verb::Test | Verb::History)
                     ),
                 "--json has no effect without `muster confd diff`, `lint`, `test` or `history`",
+            ),
+            (
+                self.from.is_some() && self.verb != Some(Verb::Init),
+                "--from has no effect without `muster confd init`",
             ),
             (
                 self.to.is_some() && self.verb != Some(Verb::Rollback),

@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::merged::Shared;
-use catalog::record::State;
+use catalog::record::{Record, State};
 
 use super::{Pair, Reader};
+use crate::render::instances::Instance;
 
 /// The values that replace stored ones, by folder and path.
 pub(super) type Replacements = BTreeMap<String, BTreeMap<String, Bytes>>;
@@ -30,6 +31,22 @@ impl Reader {
             pair.value = value.clone();
         }
         pair
+    }
+
+    /// Whether a template that names the service gets this record of an unpublished port, as it does from `services()`.
+    pub(super) fn admits_unpublished(&mut self, pair: &Pair) -> bool {
+        self.fleet();
+        let record = Record::from_json(&pair.value).ok();
+        let Some(record) = record.filter(|record| self.reach.is_here(record)) else {
+            return false;
+        };
+        let instance = Instance {
+            address: Some((record.address, record.port).into()),
+            ..Instance::plain(&record)
+        };
+        let key = self.scope.key(&pair.key);
+        self.reach.instances.records.insert(key, instance);
+        true
     }
 
     fn replacements_in(&mut self, directory: &str) -> BTreeMap<String, Bytes> {

@@ -52,13 +52,20 @@ impl Jobs {
         };
         let kept =
             (self.jobs.get(&name)).map_or_else(Kept::between_renders, |last| last.kept.clone());
+        let delivered = delivered.clone();
+        let mut asking = (self.jobs.get_mut(&name))
+            .map(|last| std::mem::take(&mut last.asking))
+            .unwrap_or_default();
+        asking.left_out =
+            (accepted.is_none() && self.is_newest(&snapshot)).then(|| left_out.clone());
         let job = Job {
+            asking,
             kept: kept.clone(),
             runtime: (self.jobs.get(&name))
                 .map(|last| last.runtime.clone())
                 .unwrap_or_default(),
             is_ahead: false,
-            compiled: delivered.clone(),
+            compiled: delivered,
             snapshot: Some(snapshot.clone()),
             accepted: accepted.map(|_| (compiled.clone(), snapshot.clone())),
             globals: self.globals.clone(),
