@@ -64,7 +64,20 @@ async fn perform(
 ) -> Result<report::Outcome, Failure> {
     let mut file = File::default();
     match action {
-        Action::Set { pairs, unset, .. } => file.wanted = input::arguments(pairs, unset)?,
+        Action::Set {
+            pairs,
+            from_file,
+            unset,
+            ..
+        } => {
+            let mut pairs = pairs.clone();
+            for argument in from_file {
+                pairs.push(input::pair_from_file(argument, |path| {
+                    read(Path::new(path))
+                })?);
+            }
+            file.wanted = input::arguments(&pairs, unset)?;
+        }
         Action::Unset { keys, .. } => file.wanted = input::arguments(&[], keys)?,
         Action::Apply {
             prefix, file: path, ..

@@ -26,11 +26,16 @@ pub struct Args {
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(super) enum Action {
     /// Write values, after testing them on the agents that read them
-    #[command(after_help = "Example:\n  muster config set /shop/workers=8 /shop/pool=20 -m sale")]
+    #[command(
+        after_help = "Examples:\n  muster config set /shop/workers=8 /shop/pool=20 -m sale\n  muster config set --from-file /shop/API_KEY=- < key.txt"
+    )]
     Set {
         /// A key and its new value, such as /shop/workers=8
-        #[arg(value_name = "KEY=VALUE", required = true)]
+        #[arg(value_name = "KEY=VALUE", required_unless_present = "from_file")]
         pairs: Vec<String>,
+        /// Read this key's value from a file, or with - from standard input; may be repeated
+        #[arg(long, value_name = "KEY=FILE")]
+        from_file: Vec<String>,
         /// Delete this key in the same change; may be repeated
         #[arg(long, value_name = "KEY")]
         unset: Vec<String>,

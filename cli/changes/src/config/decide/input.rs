@@ -65,12 +65,38 @@ pub(crate) fn arguments(pairs: &[String], unset: &[String]) -> Result<Wanted, Fa
     for (number, pair) in (1..).zip(pairs) {
         let invalid = || {
             Failure::usage(format!("argument {number} is not KEY=VALUE"))
-                .hint("write it like /shop/workers=8")
+                .hint("write it like /shop/workers=8; --from-file KEY=- reads a value from standard input")
         };
         let (key, value) = pair.split_once('=').ok_or_else(invalid)?;
         all.push((key.to_owned(), Some(value.to_owned())));
     }
     collect(all).map_err(Failure::usage)
+}
+
+/// Turns `KEY=FILE` into `KEY=VALUE`. A single line loses its line end, and a longer text such as a PEM key keeps it.
+pub(crate) fn pair_from_file(
+    argument: &str,
+    read: impl FnOnce(&str) -> Result<Vec<u8>, Failure>,
+) -> Result<String, Failure> {
+    let (key, path) = argument.split_once('=').ok_or_else(|| {
+        Failure::usage("--from-file takes KEY=FILE")
+            .hint("write it like /shop/API_KEY=key.txt, or with - for standard input")
+    })?;
+    let text = syntax::textfile::decode(read(path)?)
+        .map_err(|reason| Failure::new(format!("the value for {key} {reason}")))?;
+    let value = match text.lines().collect::<Vec<_>>()[..] {
+        // The command before a pipe has probably failed.
+        [] | [""] => {
+            return Err(
+                Failure::new(format!("the value for {key} is empty")).hint(format!(
+                    "no key was changed; for an empty value, write {key}="
+                )),
+            );
+        }
+        [line] => line,
+        _ => &text,
+    };
+    Ok(format!("{key}={value}"))
 }
 
 /// A prefix with one slash at its end.
