@@ -483,9 +483,15 @@ fn yaml_document(file: &str, text: &str) -> Result<Value, ResourceError> {
             None => file.to_owned(),
         };
         let line = error.location().map_or(usize::MAX, |at| at.line());
+        let hint = syntax::textfile::lookalike(text, line);
+        let cause = if hint.is_some() {
+            error.to_string()
+        } else {
+            yaml::describe(&error, text)
+        };
         ResourceError {
-            hint: syntax::textfile::lookalike(text, line),
-            ..ResourceError::new(&location, format!("not YAML: {error}"))
+            hint,
+            ..ResourceError::new(&location, format!("not YAML: {cause}"))
         }
     })
 }

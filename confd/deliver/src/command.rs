@@ -86,21 +86,29 @@ impl CommandError {
     }
 }
 
-/// Picks the line for the error message: the first that mentions an error, otherwise the last.
+/// Picks the line for the error message: the first with the level at which nginx or haproxy give up, or else the first that
+/// mentions an error, or else the last. A warning counts only if there is nothing else.
 fn summary(output: &str) -> String {
-    let lines = || {
-        output
-            .lines()
-            .map(str::trim)
-            .filter(|line| !line.is_empty())
-    };
-    let is_error = |line: &&str| {
+    let has_any = |line: &str, words: &[&str]| {
         let line = line.to_ascii_lowercase();
-        ["emerg", "alert", "error", "fatal"]
-            .iter()
-            .any(|word| line.contains(word))
+        words.iter().any(|word| line.contains(word))
     };
-    match lines().find(is_error).or_else(|| lines().next_back()) {
+    let lines = output
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty());
+    let warnings = ["[warn", "[notice", ":warn]", "warning:", "level=warn"];
+    let others = lines.clone().filter(|line| !has_any(line, &warnings));
+    let found = (["[emerg]", "[alert]"].into_iter())
+        .find_map(|level| lines.clone().find(|line| has_any(line, &[level])))
+        .or_else(|| {
+            others
+                .clone()
+                .find(|line| has_any(line, &["emerg", "alert", "error", "fatal"]))
+        })
+        .or_else(|| others.clone().next_back())
+        .or_else(|| lines.clone().next_back());
+    match found {
         Some(line) => format!(": {}", without_time_and_pid(line)),
         None => String::new(),
     }
@@ -508,6 +516,27 @@ mod tests {
             ("awk '{print $1}' {{dest}}", "awk '{print $1}' /etc/x.conf"),
         ] {
             assert_eq!(expand(command), wanted);
+        }
+    }
+
+    #[test]
+    fn a_summary_quotes_the_error_and_not_a_warning() {
+        for (output, expected) in [
+            (
+                "[WARNING] (7) : '15min' will be an error\n  | error\n[ALERT] (7) : balance\n[ALERT] (7) : Fatal",
+                ": [ALERT] balance",
+            ),
+            (
+                "nginx: [alert] could not open error log\nnginx: [emerg] bad",
+                ": nginx: [emerg] bad",
+            ),
+            (
+                "Warning: error_page is old\nbad port\nWarning: b",
+                ": bad port",
+            ),
+            ("Warning: a\nWarning: b", ": Warning: b"),
+        ] {
+            assert_eq!(summary(output), expected);
         }
     }
 

@@ -17,6 +17,17 @@ use crate::deploy::decide::plan::image::Pull;
 use crate::deploy::decide::project::Project;
 use crate::deploy::terminal::{Interrupt, quote};
 
+/// The files that Compose looks for without `--file`.
+const DEFAULT_FILES: [&str; 8] = [
+    "compose.yaml",
+    "compose.yml",
+    "docker-compose.yaml",
+    "docker-compose.yml",
+    "compose.override.yaml",
+    "compose.override.yml",
+    "docker-compose.override.yaml",
+    "docker-compose.override.yml",
+];
 const PROGRAMS: [&[&str]; 2] = [&["docker", "compose"], &["docker-compose"]];
 /// Flags that version 1 and early releases of version 2 reject.
 const PLAIN: [&str; 2] = ["--ansi=never", "--progress=plain"];
@@ -31,6 +42,8 @@ const OUTPUT_BYTES_MAX: u64 = 16 << 20;
 pub(crate) struct Compose {
     program: &'static [&'static str],
     flags: Vec<OsString>,
+    /// Those of `--file`.
+    files: Vec<OsString>,
     docker_host: String,
     version: String,
     may_pull: bool,
@@ -53,6 +66,7 @@ impl Compose {
             let mut compose = Self {
                 program,
                 flags: Vec::new(),
+                files: args.file.clone(),
                 docker_host: docker_host.to_owned(),
                 version: String::new(),
                 may_pull: args.pull != Some(Pull::Never),
@@ -97,6 +111,9 @@ impl Compose {
         let mut words = vec!["config", "--format=json", "--"];
         words.extend(named.iter().map(String::as_str));
         let output = self.run(&words).await.map_err(|failure| {
+            if let Some(cause) = self.mistake().filter(|_| named.is_empty()) {
+                return failure.hint(cause);
+            }
             failure.hint(match named {
                 [] => "run this in the project's folder or pass --file; `docker compose config` shows the project",
                 _ => "run this in the project's folder or pass --file; `docker compose config --services` lists its services",
@@ -106,6 +123,20 @@ impl Compose {
             Failure::during("read the output of `docker compose config`", &error)
         })?;
         Ok((project, output.stderr))
+    }
+
+    /// What Compose's errors do not name: a tab, or a character that only looks like a space or a quote.
+    fn mistake(&self) -> Option<String> {
+        let defaults = DEFAULT_FILES.map(OsString::from);
+        let files = if self.files.is_empty() {
+            &defaults[..]
+        } else {
+            &self.files
+        };
+        files.iter().find_map(|file| {
+            let mistake = mistake_in(&agent::input::read_text(file).ok()?)?;
+            Some(format!("{}: {mistake}", file.display()))
+        })
     }
 
     /// The services of all profiles.
@@ -224,6 +255,18 @@ impl Compose {
     }
 }
 
+fn mistake_in(text: &str) -> Option<String> {
+    if let Err(error) = syntax::yaml::from_str::<serde::de::IgnoredAny>(text) {
+        return Some(syntax::yaml::describe(&error, text));
+    }
+    // In an indentation or after a name, such a space is valid YAML with another meaning. In a value it may be intended.
+    let names = text.lines().map(|line| {
+        let line = line.split('#').next().unwrap_or_default();
+        line.split_once(": ").map_or(line, |(name, _)| name)
+    });
+    syntax::textfile::lookalike(&names.collect::<Vec<_>>().join("\n"), usize::MAX)
+}
+
 async fn finish(mut command: Command, words: &[&str]) -> Result<Output, Failure> {
     // Files, because a pipe would end Compose when its reader is killed.
     let (stdout, stderr) = (memory_file()?, memory_file()?);
@@ -295,5 +338,29 @@ mod tests {
             };
             assert_eq!(compose.outdated().is_some(), is_outdated, "{version}");
         }
+    }
+
+    #[test]
+    fn a_tab_and_a_no_break_space_are_named() {
+        for (text, expected) in [
+            (
+                "services:\n\tweb: {}\n",
+                "line 2 is indented with a tab; use spaces",
+            ),
+            (
+                "services:\n\u{a0}\u{a0}web: {}\n",
+                "line 2 has a no-break space (U+00A0); retype it",
+            ),
+            (
+                "services:\n  web:\n    image:\u{a0}a\n",
+                "line 3 has a no-break space (U+00A0); retype it",
+            ),
+        ] {
+            assert!(
+                mistake_in(text).is_some_and(|found| found.ends_with(expected)),
+                "{text}"
+            );
+        }
+        assert_eq!(mistake_in("# a\u{a0}b\nx-name: a\u{a0}b\n"), None);
     }
 }
