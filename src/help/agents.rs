@@ -24,7 +24,7 @@ const CONFD: &[Group] = &[
     ),
     (
         "A program under confd",
-        "exec exec-signal exec-env",
+        "exec env-from exec-signal",
         "exec-*",
     ),
     (
@@ -48,7 +48,7 @@ const CONFD: &[Group] = &[
         "proxy-* trusted-proxies route-* private-networks",
     ),
     ("Certificates", "", "acme* sealing-key private-domains"),
-    ("For subcommands", "", "explain json to additions"),
+    ("For subcommands", "", "explain check json to additions"),
 ];
 
 const REGISTRATOR: &[Group] = &[
@@ -155,7 +155,11 @@ fn for_verb(confd: Command, verb: Verb) -> Command {
             ["confdir", ""],
             "haproxy --confdir front",
         ),
-        Verb::Diff => ("[RESOURCE]", [READING, "json state-dir"], "--confdir confd"),
+        Verb::Diff => (
+            "[RESOURCE]",
+            [READING, "check json state-dir"],
+            "--confdir confd",
+        ),
         Verb::Render => (
             "[RESOURCE]",
             [READING, "explain listen"],

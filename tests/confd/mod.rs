@@ -26,6 +26,7 @@ mod reused;
 mod saved_keys;
 mod secrets;
 mod selection;
+mod sidecar;
 mod signals;
 mod unheard;
 mod values;

@@ -3,14 +3,13 @@
 use crate::guides::host;
 use crate::guides::script::{blocks, document};
 
-const DOCUMENTS: [&str; 9] = [
+const DOCUMENTS: [&str; 8] = [
     "guides/routes.md",
     "guides/https.md",
     "guides/logins.md",
     "guides/drain.md",
     "guides/dns.md",
     "guides/templates.md",
-    "guides/sidecar.md",
     "operate/troubleshooting.md",
     "migrate/from-traefik.md",
 ];

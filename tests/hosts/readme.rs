@@ -1,5 +1,5 @@
-//! Follows the examples of the README. A block `yaml file` or `jinja file` is saved under the path in its first line. A block `sh run`
-//! is pasted into a shell once, and a block `sh ask` is repeated. Both must print the `text` block after them, and no warning.
+//! Follows the examples of the README and the sidecar guide. A block `yaml file` or `jinja file` is saved under the path in its first
+//! line. A block `sh run` is pasted into a shell once, and a block `sh ask` is repeated. Both must print the `text` block after them, and no warning.
 //! `tests/packaging/up_unit.rs` tests the unit under a real systemd.
 
 use std::os::unix::net::UnixDatagram;
@@ -49,6 +49,50 @@ fn paste(host: &Host, block: &Block) -> Result<String, String> {
     }
 }
 
+fn page_for(host: &Host, name: &str) -> String {
+    // The stand-ins for the images use this machine's programs, and the engine does not see the host's own /var/lib.
+    document(name)
+        .replace("docker run ", "docker run -v /usr:/usr:ro ")
+        .replace("docker compose ", "docker-compose -p readme ")
+        .replace(
+            "-v /var/lib/",
+            &format!("-v {}/lib/", host.folder().display()),
+        )
+}
+
+/// Returns all output, which must have no warning.
+fn paste_all(host: &Host, examples: &[Block]) -> String {
+    let mut printed = String::new();
+    for block in examples {
+        let output = match block.kind {
+            Kind::Ask => wait::until(&block.commands, wait::LONG, || paste(host, block)),
+            Kind::Run => paste(host, block).unwrap_or_else(|text| {
+                // The examples' curl prints no error.
+                let line = "sh -c 'curl --insecure --verbose https://hello.localhost/; muster explain hello.localhost' 2>&1";
+                panic!("{text}\n{}", host.try_run(line).unwrap_or_else(|text| text))
+            }),
+        };
+        printed.push_str(&output);
+        printed.push('\n');
+    }
+    for word in ["warn", "error", "hint:"] {
+        assert!(!printed.to_lowercase().contains(word), "{printed}");
+    }
+    printed
+}
+
+#[test]
+fn the_sidecar_guide_runs_a_container_from_its_grant_to_a_changed_value() {
+    let net = Net::new(1);
+    let [mut host] = hosts_in(&net);
+    let projects = Projects::start_on(&mut host);
+    projects.write(&host, "images", "services: {a: {image: busybox}}");
+    start_unit(&mut host);
+    let examples = blocks(&page_for(&host, "guides/sidecar.md"), None);
+    assert_eq!(examples.len(), 3);
+    paste_all(&host, &examples);
+}
+
 #[test]
 fn the_examples_print_what_the_readme_shows() {
     let net = Net::new(2);
@@ -59,14 +103,7 @@ fn the_examples_print_what_the_readme_shows() {
         "images",
         "services: {a: {image: nginx}, b: {image: busybox}}",
     );
-    // The stand-ins for the images use this machine's programs, and the engine does not see the host's own /var/lib.
-    let page = document("../README.md")
-        .replace("docker run ", "docker run -v /usr:/usr:ro ")
-        .replace("docker compose ", "docker-compose -p readme ")
-        .replace(
-            "-v /var/lib/",
-            &format!("-v {}/lib/", first.folder().display()),
-        );
+    let page = page_for(&first, "../README.md");
     let fenced = fences(&page);
     let marked = |wanted: &str| {
         let found = fenced.iter().find(|(info, ..)| *info == wanted);
@@ -84,25 +121,10 @@ fn the_examples_print_what_the_readme_shows() {
     }
     let examples = blocks(&page, None);
     let with_output = examples.iter().filter(|block| !block.expected.is_empty());
-    assert_eq!((examples.len(), with_output.count()), (5, 4));
+    assert_eq!((examples.len(), with_output.count()), (6, 4));
 
     start_unit(&mut first);
-    let mut printed = String::new();
-    for block in &examples {
-        let output = match block.kind {
-            Kind::Ask => wait::until(&block.commands, wait::LONG, || paste(&first, block)),
-            Kind::Run => paste(&first, block).unwrap_or_else(|text| {
-                // The examples' curl prints no error.
-                let line = "sh -c 'curl --insecure --verbose https://hello.localhost/; muster explain hello.localhost' 2>&1";
-                panic!("{text}\n{}", first.try_run(line).unwrap_or_else(|text| text))
-            }),
-        };
-        printed.push_str(&output);
-        printed.push('\n');
-    }
-    for word in ["warn", "error", "hint:"] {
-        assert!(!printed.to_lowercase().contains(word), "{printed}");
-    }
+    let printed = paste_all(&first, &examples);
 
     let mut words = printed.split_whitespace();
     let token = words.find(|word| word.starts_with("muster1_")).unwrap();

@@ -4,5 +4,6 @@ pub(crate) mod built_in;
 pub mod confdir;
 pub mod config;
 pub mod dialect;
+pub mod env_from;
 mod language;
 pub(crate) mod layers;

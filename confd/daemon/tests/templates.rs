@@ -4,19 +4,19 @@
 #![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, UdpSocket};
+use std::net::UdpSocket;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use catalog::record::{PRIORITY_DEFAULT, Proto, Record, State, VERSION, WEIGHT_DEFAULT};
-use catalog::route::{Options, Route};
+use catalog::record::Record;
 use confd_decide::resource::{self, Resource};
 use confd_templates::render::engine::{
     self, CompileOptions, Globals, Rendered, RouteDefaults, Sources,
 };
+use confd_templates::render::fixture::Instance;
 use confd_templates::render::tree::{Reader, Scope};
 use end_to_end::authority::{Authority, Holder};
 use proptest::strategy::{Strategy as _, ValueTree as _};
@@ -38,98 +38,12 @@ struct Case {
     /// Keys as they are.
     keys: BTreeMap<String, String>,
     /// Records in short.
-    services: Vec<Service>,
+    services: Vec<Instance>,
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Service {
-    name: String,
-    instance: String,
-    address: IpAddr,
-    port: u16,
-    proto: Option<Proto>,
-    state: Option<State>,
-    weight: Option<u32>,
-    priority: Option<u32>,
-    #[serde(default)]
-    meta: BTreeMap<String, String>,
-    /// As in the label `muster.route`.
-    #[serde(default)]
-    route: Option<String>,
-    #[serde(default)]
-    strip: bool,
-    #[serde(default)]
-    timeout: Option<u32>,
-    #[serde(default)]
-    body_max: Option<u64>,
-    #[serde(default)]
-    options: Options,
-}
-
-impl Service {
-    /// A web server like any other.
-    fn web() -> Self {
-        Self {
-            name: "web".to_owned(),
-            instance: "a".to_owned(),
-            address: [10, 0, 0, 1].into(),
-            port: 80,
-            proto: None,
-            state: None,
-            weight: None,
-            priority: None,
-            meta: BTreeMap::new(),
-            route: None,
-            strip: false,
-            timeout: None,
-            body_max: None,
-            options: Options::default(),
-        }
-    }
-
-    fn routes(&self) -> Vec<Route> {
-        let texts = self.route.iter().flat_map(|text| text.split(','));
-        let routes = texts.map(|text| {
-            let route = Route {
-                timeout_seconds: self.timeout,
-                body_bytes_max: self.body_max,
-                options: self.options.clone(),
-                ..Route::parse(text).unwrap()
-            };
-            if self.strip {
-                route.with_strip()
-            } else {
-                route
-            }
-        });
-        routes.collect()
-    }
-
-    fn record(&self) -> Record {
-        Record {
-            version: VERSION,
-            id: format!("host:{}", self.instance),
-            instance: self.instance.clone(),
-            name: self.name.clone(),
-            node: "host".to_owned(),
-            address: self.address,
-            addresses: vec![self.address.into()],
-            port: self.port,
-            proto: self.proto.unwrap_or(Proto::Tcp),
-            port_name: self.port.to_string(),
-            weight: self.weight.unwrap_or(WEIGHT_DEFAULT),
-            priority: self.priority.unwrap_or(PRIORITY_DEFAULT),
-            state: self.state.unwrap_or(State::Up),
-            health: None,
-            tags: Vec::new(),
-            meta: self.meta.clone(),
-            routes: self.routes(),
-            container: None,
-            origin: None,
-            updated_at: "2026-01-01T00:00:00.000Z".to_owned(),
-        }
-    }
+/// A web server like any other.
+fn web() -> Instance {
+    serde_yaml::from_str("{name: web, instance: a, address: 10.0.0.1, port: 80}").unwrap()
 }
 
 impl Case {
@@ -140,8 +54,9 @@ impl Case {
     fn snapshot(&self) -> Snapshot {
         // Created one after the other.
         let records = (1..).zip(&self.services).map(|(revision, service)| {
-            let key = format!("/services/{}/{}", service.name, service.instance);
-            (revision, key, service.record().to_json())
+            let record = service.record().unwrap();
+            let key = format!("/services/{}/{}", record.name, record.instance);
+            (revision, key, record.to_json())
         });
         let keys = self.keys.clone().into_iter();
         let keys = keys.map(|(key, value)| (1, key, value));
@@ -454,9 +369,9 @@ fn grown(mut case: Case) -> Case {
         return case;
     };
     case.services.extend((0..MANY).map(|number| {
-        Service {
+        Instance {
             name: name.clone(),
-            instance: format!("grown-{number}"),
+            instance: Some(format!("grown-{number}")),
             // Both families, as long as they come.
             address: match number % 2 {
                 0 => [
@@ -473,7 +388,7 @@ fn grown(mut case: Case) -> Case {
                 _ => [10, 200, number.to_be_bytes()[0], number.to_be_bytes()[1]].into(),
             },
             port: 65_000,
-            ..Service::web()
+            ..web()
         }
     }));
     case
@@ -745,12 +660,15 @@ fn hostile_records_inject_nothing() {
         "pgbouncer",
     ] {
         let shipped = Shipped::read(name);
-        let good = Service::web();
+        let good = web();
         let clean = shipped.text(&Case {
-            keys: BTreeMap::from([("/services/web/x".to_owned(), good.record().to_json())]),
+            keys: BTreeMap::from([(
+                "/services/web/x".to_owned(),
+                good.record().unwrap().to_json(),
+            )]),
             ..Case::default()
         });
-        let mut record = good.record();
+        let mut record = good.record().unwrap();
         for field in [
             &mut record.id,
             &mut record.instance,
@@ -768,7 +686,7 @@ fn hostile_records_inject_nothing() {
         });
         // The name of haproxy's server ends with a hash of the instance.
         let hash = |text: &str| format!("_{:016x} ", catalog::hash::fnv_1a(text.bytes()));
-        let expected = clean.replace(&hash(&good.instance), &hash(evil));
+        let expected = clean.replace(&hash(good.instance.as_ref().unwrap()), &hash(evil));
         assert_eq!(hostile, expected, "{name}");
     }
 }
@@ -797,7 +715,7 @@ fn quotes_and_line_breaks_stay_text_in_every_template() {
                         ("metrics_path".to_owned(), format!("/{odd}")),
                     ]
                     .into(),
-                    ..service.record()
+                    ..service.record().unwrap()
                 };
                 for name in [service.name.clone(), odd.to_owned()] {
                     let key = format!("/services/{name}/{odd}{number}");
@@ -873,7 +791,7 @@ fn text_of_labels_becomes_no_syntax() {
                 let record = Record {
                     name: any(),
                     routes,
-                    ..Service::web().record()
+                    ..web().record().unwrap()
                 };
                 case.keys
                     .insert(format!("/services/x/{number}"), record.to_json());

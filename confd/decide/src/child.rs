@@ -71,10 +71,14 @@ pub struct Settings {
     pub reload_signal: Option<&'static str>,
     /// Stop signal, without `SIG`.
     pub stop_signal: &'static str,
-    /// Time between the stop signal and `SIGKILL`.
+    /// Time between the stop signal and `SIGKILL` at a restart.
     pub kill_timeout: Duration,
+    /// The same when confd stops.
+    pub stop_timeout: Duration,
     /// File of environment variables, read at each start.
     pub env_file: Option<PathBuf>,
+    /// The file that the resource of `--env-from` writes; `env_file` overrides it.
+    pub env_from_file: Option<PathBuf>,
     /// The only resource that the child reads; `None` means all.
     pub only: Option<String>,
 }
@@ -252,12 +256,22 @@ impl Machine {
             Input::StopForwarded => self.is_leaving = true,
             Input::SignalForwarded => self.forwarded_at = (!self.is_stopping()).then_some(now),
             Input::OtherForwarded => self.forwarded_at = None,
-            Input::Stop => self.stopping = true,
+            Input::Stop => self.on_stop(now),
             Input::Tick => {}
         }
         self.reconcile(now, effects);
         if self.recovers_at().is_some_and(|at| at <= now) {
             self.failed_after = None;
+        }
+    }
+
+    /// A restart that is under way becomes a stop, with the time of a stop.
+    fn on_stop(&mut self, now: Duration) {
+        let was_stopping = std::mem::replace(&mut self.stopping, true);
+        if let Phase::Stopping { kill_at, .. } = &mut self.phase
+            && !was_stopping
+        {
+            *kill_at = now + self.settings.stop_timeout;
         }
     }
 
@@ -368,8 +382,13 @@ impl Machine {
     }
 
     fn stop_child(&mut self, now: Duration, effects: &mut Vec<Effect>) {
+        let timeout = if self.stopping {
+            self.settings.stop_timeout
+        } else {
+            self.settings.kill_timeout
+        };
         self.phase = Phase::Stopping {
-            kill_at: now + self.settings.kill_timeout,
+            kill_at: now + timeout,
             killed: false,
         };
         effects.push(Effect::Signal(self.settings.stop_signal));
@@ -388,7 +407,9 @@ mod tests {
             reload_signal,
             stop_signal: "TERM",
             kill_timeout: Duration::from_secs(5),
+            stop_timeout: Duration::from_secs(6),
             env_file: None,
+            env_from_file: None,
             only: None,
         };
         Machine::new(settings, 1)
@@ -424,7 +445,7 @@ mod tests {
         );
         let term = "Signal(\"TERM\")";
         let hup = "Signal(\"HUP\")";
-        assert_eq!(lines, ["", "Start", "", hup, term, "", "Kill", "", ""]);
+        assert_eq!(lines, ["", "Start", "", hup, term, "", "", "Kill", ""]);
         assert!(child.is_stopped());
     }
 
@@ -442,6 +463,15 @@ mod tests {
             ],
         );
         assert_eq!(lines, ["Start", "Signal(\"TERM\")", "", "Start", ""]);
+    }
+
+    #[test]
+    fn a_stop_during_a_restart_has_its_own_timeout() {
+        let mut child = machine(None);
+        effects_of(&mut child, &[(0, Input::Changed), (1, Input::Changed)]);
+        assert_eq!(child.next_deadline(), Some(Duration::from_secs(6)));
+        effects_of(&mut child, &[(4, Input::Stop), (5, Input::Stop)]);
+        assert_eq!(child.next_deadline(), Some(Duration::from_secs(10)));
     }
 
     #[test]

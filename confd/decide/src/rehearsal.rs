@@ -30,13 +30,20 @@ const ROOT: &str = "/services";
 /// Stands in for a missing key. It is valid as a number, a port, a word and JSON.
 const GUESS: &str = "1";
 
+#[derive(Debug, Default)]
+pub struct Findings {
+    /// A call that fails whatever the keys and the host are.
+    pub error: Option<String>,
+    pub warnings: Vec<String>,
+}
+
 /// `keys` gives the template its other values, and may be empty.
-pub fn warnings(
+pub fn findings(
     resource: &Resource,
     template: &dyn Template,
     keys: &Snapshot,
     globals: &Globals,
-) -> Vec<String> {
+) -> Findings {
     let resource = Resource {
         missing_keys: MissingKeys::Default(
             resource.missing_keys.value().unwrap_or(GUESS).to_owned(),
@@ -54,7 +61,10 @@ pub fn warnings(
             .as_ref()
             .is_err_and(|fault| fault.kind == FaultKind::OverLimit)
     {
-        return found;
+        return Findings {
+            error: None,
+            warnings: found,
+        };
     }
     let states: [&[&str]; 6] = [
         &[],
@@ -80,19 +90,29 @@ pub fn warnings(
         ("without instances", &gone),
     ]
     .into_iter();
-    found.extend(cases.find_map(|(case, output)| {
+    let failure = cases.find_map(|(case, output)| {
         let fault = output
             .result
             .as_ref()
             .err()
             .filter(|_| is_certain(output) || has_wrong_call(&output.reads))?;
         let hint = fault.hint.as_ref().map(|hint| format!("; {hint}"));
-        Some(format!(
+        let text = format!(
             "{case}, the render fails: {}{}",
             fault.message,
             hint.unwrap_or_default()
-        ))
-    }));
+        );
+        Some((has_wrong_call(&output.reads), text))
+    });
+    match failure {
+        Some((true, error)) => {
+            return Findings {
+                error: Some(error),
+                warnings: found,
+            };
+        }
+        warning => found.extend(warning.map(|(_, text)| text)),
+    }
     found.extend(
         unused_instances(&resource, keys, &first.reads).filter(|_| first.result == gone.result),
     );
@@ -128,7 +148,10 @@ pub fn warnings(
         [text, second.unwrap_or(text)],
         pair.unwrap_or(text),
     ));
-    found
+    Findings {
+        error: None,
+        warnings: found,
+    }
 }
 
 /// Whether the error is about a call that fails whatever the keys and the host are.

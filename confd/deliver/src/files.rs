@@ -254,6 +254,26 @@ pub fn stage(disk: &dyn Disk, resource: &Resource, content: &[u8]) -> Result<Sta
     stage_as(disk, resource, (content, known), ".staged")
 }
 
+/// Like [`stage`], for a process that only checks. Its `suffix` keeps it apart from a running confd, whose records stay unchanged.
+pub fn stage_apart(
+    disk: &dyn Disk,
+    resource: &Resource,
+    content: &[u8],
+    suffix: &str,
+) -> Result<Staging, FileError> {
+    let known = Content::of_render(resource);
+    let unrecorded = Resource {
+        state_dir: None,
+        ..resource.clone()
+    };
+    stage_as(
+        disk,
+        &unrecorded,
+        (content, known),
+        &format!(".staged{suffix}"),
+    )
+}
+
 /// Like [`stage`], for a rollback. The name differs, because a check may still be reading newer content.
 pub fn stage_old(
     disk: &dyn Disk,

@@ -4,8 +4,9 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::os::unix::process::ExitStatusExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{ExitStatus, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
 use agent::process::{Stat, all_pids, listed_children};
@@ -15,7 +16,6 @@ use rustix::process::{
     Pid, Signal, WaitOptions, child_subreaper, getpid, kill_process, kill_process_group,
     test_kill_process_group, waitpid,
 };
-use syntax::dotenv::{self, Dialect, Entry};
 use tokio::process::{Child, Command};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -23,8 +23,9 @@ use tokio::time::Instant;
 use super::command::ProcessGroup;
 use crate::background::{Remains, Run};
 use crate::drivers::{Running, signal_number};
+use crate::environment::{self, Environment};
+use crate::shell::{self, SHELL};
 
-const SHELL: &str = "/bin/sh";
 /// The remedy for a program that goes into the background.
 const FOREGROUND: &str =
     "keep it in the foreground, as with nginx -g 'daemon off;' or haproxy -W -db";
@@ -42,6 +43,14 @@ pub enum SupervisorCommand {
     Stop,
     /// Forward a signal to the child.
     Signal(Signal),
+}
+
+/// How the service has ended when confd stops.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stopped {
+    InTime,
+    /// One of its processes needed SIGKILL.
+    Killed,
 }
 
 /// Reports that all files are in place or have changed. The reply is `Ok` once the child has been started or signalled,
@@ -62,9 +71,17 @@ pub struct Link {
     pub reloads: watch::Sender<()>,
     /// Updated before the reply to a change.
     pub running: watch::Receiver<Running>,
+    /// That of the child's last start.
+    environment: watch::Receiver<Option<Arc<Environment>>>,
 }
 
 impl Link {
+    /// Whether only a restart gives the child the variables that its files have now.
+    pub fn has_outdated_environment(&self) -> bool {
+        let started_with = self.environment.borrow().clone();
+        started_with.is_some_and(|environment| environment.is_outdated())
+    }
+
     /// Starts a child that waits for its restart.
     pub fn revive(&self) {
         if self
@@ -88,6 +105,7 @@ pub struct Inbox {
     is_held: watch::Receiver<bool>,
     running: watch::Sender<Running>,
     reloads: watch::Receiver<()>,
+    environment: watch::Sender<Option<Arc<Environment>>>,
 }
 
 pub fn link() -> (Link, Inbox) {
@@ -97,7 +115,9 @@ pub fn link() -> (Link, Inbox) {
     let (hold, is_held) = watch::channel(false);
     let starts = watch::Sender::new(());
     let running = watch::Sender::new(Running::default());
+    let environment = watch::Sender::new(None);
     let link = Link {
+        environment: environment.subscribe(),
         running: running.subscribe(),
         changes: sender,
         failure: receiver,
@@ -112,6 +132,7 @@ pub fn link() -> (Link, Inbox) {
         is_held,
         running,
         reloads: link.reloads.subscribe(),
+        environment,
     };
     (link, inbox)
 }
@@ -121,7 +142,7 @@ pub async fn supervise(
     settings: Settings,
     mut inbox: Inbox,
     mut commands: mpsc::Receiver<SupervisorCommand>,
-) {
+) -> Stopped {
     let started = Instant::now();
     let seed = u64::from(std::process::id());
     let mut supervisor = Supervisor {
@@ -129,7 +150,9 @@ pub async fn supervise(
             Some(_) => program::with_master(&settings.command),
             None => settings.command.clone(),
         },
-        env_file: settings.env_file.clone(),
+        env_files: environment::Files::of(&settings),
+        environment: inbox.environment,
+        stopped: Stopped::InTime,
         reload_signal: settings.reload_signal,
         is_leaving: false,
         stop_signal: None,
@@ -142,7 +165,7 @@ pub async fn supervise(
         remains: None,
         cause: String::new(),
     };
-    let kill_timeout = settings.kill_timeout;
+    let (kill_timeout, stop_timeout) = (settings.kill_timeout, settings.stop_timeout);
     let mut machine = Machine::new(settings, seed);
     let mut effects = Vec::new();
     let mut unanswered: Vec<Change> = Vec::new();
@@ -169,7 +192,11 @@ pub async fn supervise(
             }
         }
         if machine.is_stopped() {
-            return stop_groups(&supervisor.daemons, Instant::now() + kill_timeout).await;
+            let daemons = std::mem::take(&mut supervisor.daemons);
+            supervisor
+                .stop_groups(daemons, Instant::now() + stop_timeout)
+                .await;
+            return supervisor.stopped;
         }
         let deadline = machine.next_deadline().map(|deadline| started + deadline);
         input = loop {
@@ -180,7 +207,7 @@ pub async fn supervise(
                     Some(restart_error) => _ = change.send(Err(restart_error)),
                     None => {
                         unanswered.push(change);
-                        machine.set_reload_signal(supervisor.running().signal_for_change());
+                        machine.set_reload_signal(supervisor.signal_for_change());
                         break Input::Changed;
                     }
                 },
@@ -235,7 +262,11 @@ async fn sleep_until(deadline: Option<Instant>) {
 
 struct Supervisor {
     command: String,
-    env_file: Option<PathBuf>,
+    env_files: environment::Files,
+    /// See [`Link::environment`].
+    environment: watch::Sender<Option<Arc<Environment>>>,
+    /// Of the last run.
+    stopped: Stopped,
     /// With `None`, a change restarts the child, so the env file must be validated before the child is stopped.
     reload_signal: Option<&'static str>,
     /// See [`Running::is_leaving`].
@@ -272,6 +303,7 @@ impl Supervisor {
             }
             Effect::Kill => {
                 tracing::warn!("the service did not stop in time; killing it");
+                self.stopped = Stopped::Killed;
                 if let Some(pid) = self.pid() {
                     // Fails only if the group has exited.
                     let _ = kill_process_group(pid, Signal::KILL);
@@ -291,6 +323,7 @@ impl Supervisor {
                 self.run = self.group.0.and_then(Run::new);
                 self.reloads.mark_unchanged();
                 self.stop_signal = None;
+                self.stopped = Stopped::InTime;
                 true
             }
             Err(error) => {
@@ -302,11 +335,31 @@ impl Supervisor {
     }
 
     fn spawn(&self) -> io::Result<Child> {
-        let (program, arguments) = invocation(&self.command, Path::new(SHELL).exists())?;
-        let mut command = Command::new(&program);
-        command.args(arguments).envs(self.environment()?);
+        let environment = self.env_files.read()?;
+        let mut command = shell::command(&self.command, Path::new(SHELL).exists())?;
+        // As in a shell, an assignment in the command line wins.
+        let assigned: Vec<_> = command
+            .as_std()
+            .get_envs()
+            .map(|(name, _)| name.to_owned())
+            .collect();
+        let variables = environment.variables.iter();
+        command.envs(variables.filter(|(name, _)| !assigned.contains(&name.into())));
+        self.environment.send_replace(Some(Arc::new(environment)));
         let spawned = command.process_group(0).kill_on_drop(true).spawn();
+        let program = command.as_std().get_program().display();
         spawned.map_err(|error| io::Error::new(error.kind(), format!("{program}: {error}")))
+    }
+
+    /// `None` if the change takes a restart.
+    fn signal_for_change(&self) -> Option<&'static str> {
+        let started_with = self.environment.borrow().clone();
+        if self.child.is_some() && started_with.is_some_and(|environment| environment.is_outdated())
+        {
+            tracing::info!("the environment has changed: restarting the service");
+            return None;
+        }
+        self.running().signal_for_change()
     }
 
     /// Returns an error message if the running child must not be restarted because its env file is invalid. confd
@@ -315,28 +368,8 @@ impl Supervisor {
         if self.reload_signal.is_some() || self.child.is_none() {
             return None;
         }
-        let error = self.environment().err()?;
+        let error = self.env_files.read().err()?;
         Some(format!("the service was not restarted: {error}"))
-    }
-
-    /// Reads the variables from the env file.
-    fn environment(&self) -> io::Result<Vec<(String, String)>> {
-        let Some(path) = &self.env_file else {
-            return Ok(Vec::new());
-        };
-        let with_path = |cause: &dyn std::fmt::Display| format!("{}: {cause}", path.display());
-        let text = agent::input::read_text(path)
-            .map_err(|error| io::Error::new(error.kind(), with_path(&error)))?;
-        let variable = |entry: Result<Entry<'_>, dotenv::Error>| match entry {
-            Ok(Entry { name, value }) => Ok((name.to_owned(), value.unwrap_or_default())),
-            Err(fault) => Err(io::Error::new(
-                io::ErrorKind::InvalidData,
-                with_path(&fault),
-            )),
-        };
-        dotenv::entries(&text, Dialect::Literal)
-            .map(variable)
-            .collect()
     }
 
     fn pid(&self) -> Option<Pid> {
@@ -381,8 +414,13 @@ impl Supervisor {
 
     fn signal(&self, signal: Signal) {
         if let Some(pid) = self.pid() {
+            // A shell that is still there must end too, or it would start its next command. The rest of its group follows.
+            let receiver = match signal {
+                Signal::TERM => pid,
+                _ => shell::receiver(pid, &self.command, signal),
+            };
             // Fails only if the child has exited, which `wait` reports.
-            let _ = kill_process(pid, signal);
+            let _ = kill_process(receiver, signal);
         }
     }
 
@@ -444,51 +482,36 @@ impl Supervisor {
     /// Stops the processes that the ended child has left, or without `kill_at` keeps them as daemons.
     async fn end_group(&mut self, kill_at: Option<Instant>) {
         match kill_at {
-            Some(kill_at) => stop_groups(self.group.0.as_slice(), kill_at).await,
+            Some(kill_at) => {
+                self.stop_groups(self.group.0.into_iter().collect(), kill_at)
+                    .await
+            }
             None => self.daemons.extend(self.group.0),
         }
         self.group.0 = None;
         self.guard = None;
     }
-}
 
-/// Sends SIGTERM to the groups, waits for their processes, and sends SIGKILL at `kill_at`.
-async fn stop_groups(groups: &[Pid], kill_at: Instant) {
-    let mut groups = groups.to_vec();
-    groups.retain(|group| kill_process_group(*group, Signal::TERM).is_ok());
-    // A zombie still counts for `kill`, and its new parent may never reap it.
-    let is_member = |stat: &Stat| {
-        !stat.has_ended && Pid::from_raw(stat.group).is_some_and(|own| groups.contains(&own))
-    };
-    while !groups.is_empty() && processes().any(|(_, stat)| is_member(&stat)) {
-        if Instant::now() >= kill_at {
-            tracing::warn!("processes of the service did not stop in time; killing them");
-            break;
+    /// Sends SIGTERM to the groups, waits for their processes, and sends SIGKILL at `kill_at`.
+    async fn stop_groups(&mut self, mut groups: Vec<Pid>, kill_at: Instant) {
+        groups.retain(|group| kill_process_group(*group, Signal::TERM).is_ok());
+        // A zombie still counts for `kill`, and its new parent may never reap it.
+        let is_member = |stat: &Stat| {
+            !stat.has_ended && Pid::from_raw(stat.group).is_some_and(|own| groups.contains(&own))
+        };
+        while !groups.is_empty() && processes().any(|(_, stat)| is_member(&stat)) {
+            if Instant::now() >= kill_at {
+                tracing::warn!("processes of the service did not stop in time; killing them");
+                self.stopped = Stopped::Killed;
+                break;
+            }
+            tokio::time::sleep(STOP_INTERVAL).await;
         }
-        tokio::time::sleep(STOP_INTERVAL).await;
-    }
-    // Also after a scan that found none: it misses a process that starts meanwhile.
-    for group in &groups {
-        // Fails only if the group has exited.
-        let _ = kill_process_group(*group, Signal::KILL);
-    }
-}
-
-/// The program and the arguments that run `command`. An image without a shell gets the command's words as they stand.
-fn invocation(command: &str, has_shell: bool) -> io::Result<(String, Vec<String>)> {
-    if has_shell {
-        // `exec` replaces the shell, so that signals reach the service.
-        let arguments = vec!["-c".to_owned(), format!("exec {command}")];
-        return Ok((SHELL.to_owned(), arguments));
-    }
-    if command.contains(['$', '`']) {
-        let text = format!("there is no {SHELL} to expand the `$` or backquote in --exec");
-        return Err(io::Error::other(text));
-    }
-    let words = shlex::split(command).unwrap_or_default();
-    match words.split_first() {
-        Some((program, arguments)) => Ok((program.clone(), arguments.to_vec())),
-        None => Err(io::Error::other("--exec is empty or has an open quote")),
+        // Also after a scan that found none: it misses a process that starts meanwhile.
+        for group in &groups {
+            // Fails only if the group has exited.
+            let _ = kill_process_group(*group, Signal::KILL);
+        }
     }
 }
 
@@ -560,29 +583,6 @@ mod tests {
         }
     }
 
-    #[test]
-    fn without_a_shell_a_command_is_split_into_its_words() {
-        let words = |command, has_shell| match invocation(command, has_shell) {
-            Ok((program, arguments)) => format!("{program} {arguments:?}"),
-            Err(error) => error.to_string(),
-        };
-        assert_eq!(words("app $A", true), r#"/bin/sh ["-c", "exec app $A"]"#);
-        for (command, expected) in [
-            (" /app ", "/app []"),
-            (
-                r#"nginx -g "daemon off;" 'a b'"#,
-                r#"nginx ["-g", "daemon off;", "a b"]"#,
-            ),
-            (
-                "app $A",
-                "there is no /bin/sh to expand the `$` or backquote in --exec",
-            ),
-            ("app 'a", "--exec is empty or has an open quote"),
-        ] {
-            assert_eq!(words(command, false), expected);
-        }
-    }
-
     #[tokio::test]
     async fn a_child_is_started_signalled_restarted_and_stopped() {
         let home = tempfile::tempdir().unwrap();
@@ -599,7 +599,9 @@ mod tests {
             reload_signal: Some("USR2"),
             stop_signal: "TERM",
             kill_timeout: Duration::from_secs(20),
+            stop_timeout: Duration::from_secs(20),
             env_file: None,
+            env_from_file: None,
             only: None,
         };
         let (Link { changes, .. }, changed) = link();
@@ -640,7 +642,9 @@ mod tests {
             reload_signal: None,
             stop_signal: "TERM",
             kill_timeout: Duration::from_secs(20),
+            stop_timeout: Duration::from_secs(20),
             env_file: Some(file.clone()),
+            env_from_file: None,
             only: None,
         };
         let (Link { changes, .. }, changed) = link();
@@ -686,7 +690,9 @@ mod tests {
             reload_signal: None,
             stop_signal: "TERM",
             kill_timeout: Duration::from_secs(kill_seconds),
+            stop_timeout: Duration::from_secs(kill_seconds),
             env_file: None,
+            env_from_file: None,
             only: None,
         };
         let (Link { changes, .. }, changed) = link();

@@ -42,8 +42,8 @@ fn journal_path(resource: &Resource) -> PathBuf {
 }
 
 /// The directory in which the set is assembled for its check. [`crate::files`] explains the leading dot.
-pub fn check_folder(resource: &Resource) -> PathBuf {
-    sibling_path(&resource.dest, "set")
+pub fn check_folder(resource: &Resource, suffix: &str) -> PathBuf {
+    sibling_path(&resource.dest, &format!("set{suffix}"))
 }
 
 fn sibling_path(path: &Path, suffix: &str) -> PathBuf {

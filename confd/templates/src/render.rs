@@ -1,10 +1,12 @@
 //! Pure: Renders keys into text. Contains a template's view of the keys and both template engines.
 
 pub mod additions;
+pub mod arguments;
 pub mod calls;
 pub mod directives;
 pub mod engine;
 pub mod explain;
+pub mod fixture;
 pub mod fleet;
 pub(crate) mod fragments;
 pub mod glob;
@@ -22,3 +24,4 @@ pub mod records;
 pub mod redact;
 pub mod relayed;
 pub mod tree;
+pub mod usage;

@@ -7,6 +7,5 @@ services:
   app:
     image: muster:nginx
     restart: unless-stopped
-    command: [confd, --exec-env, /config/shop.env, --exec, "sh -c 'env | grep GREETING; exec sleep 1d'"]
-    volumes: ["/var/lib/muster/grants/shop:/muster:ro", "./confd:/etc/confd:ro"]
-    tmpfs: [/config]
+    command: [confd, --env-from, /shop/, --exec, "echo GREETING=$$greeting && sleep 1d"]
+    volumes: ["/var/lib/muster/grants/shop:/muster:ro"]

@@ -66,7 +66,7 @@ fn is_name(token: Token<'_>) -> bool {
 }
 
 /// The position after the bracket that closes the one at `open`.
-fn skip_group(tag: &[Token<'_>], open: usize) -> usize {
+pub fn skip_group(tag: &[Token<'_>], open: usize) -> usize {
     let mut depth = 0;
     let close = tag[open..].iter().position(|token| {
         depth += i32::from(matches!(token.text, "(" | "[" | "{"));

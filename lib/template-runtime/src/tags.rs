@@ -86,10 +86,11 @@ fn token_length(text: &str) -> usize {
 
 /// A word, number, quoted string or single other character in a tag.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Token<'s> {
-    pub(crate) text: &'s str,
+pub struct Token<'s> {
+    /// As written.
+    pub text: &'s str,
     /// Offset in the source.
-    pub(crate) start: usize,
+    pub start: usize,
 }
 
 impl Token<'_> {
@@ -98,18 +99,19 @@ impl Token<'_> {
     }
 
     /// Whether this is a name or keyword.
-    pub(crate) fn is_word(self) -> bool {
+    pub fn is_word(self) -> bool {
         self.text
             .starts_with(|first: char| first.is_ascii_alphabetic() || first == '_')
     }
 
-    pub(crate) fn is_string(self) -> bool {
+    /// Whether this is a text in quotes.
+    pub fn is_string(self) -> bool {
         self.text.starts_with(['"', '\'', '`'])
     }
 }
 
 /// The tokens between the delimiters of a tag; none for a comment.
-pub(crate) fn tokens(source: &str, tag: Range<usize>) -> Vec<Token<'_>> {
+pub fn tokens(source: &str, tag: Range<usize>) -> Vec<Token<'_>> {
     let text = &source[tag.clone()];
     if text.starts_with("{#") {
         return Vec::new();

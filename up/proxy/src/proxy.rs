@@ -219,7 +219,9 @@ impl Front {
             reload_signal: Some("HUP"),
             stop_signal,
             kill_timeout: STOP_TIMEOUT,
+            stop_timeout: STOP_TIMEOUT,
             env_file: None,
+            env_from_file: None,
             only: Some(NAME.to_owned()),
         }
     }

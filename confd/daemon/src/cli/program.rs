@@ -10,8 +10,7 @@ use agent::{Failure, chain};
 use bytes::Bytes;
 use confd_decide::agent::{Fault, Phase, Step};
 use confd_decide::child::Settings;
-use confd_deliver::supervisor::{self, Inbox, SupervisorCommand};
-use regex::Regex;
+use confd_deliver::supervisor::{self, Inbox, Stopped, SupervisorCommand};
 use store_client::mirror::KeyState;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
@@ -26,18 +25,22 @@ use crate::settings::config::{CONFDIR_DEFAULT, Config, Verb};
 
 /// Exit code for a failed start or check.
 const FAILED: u8 = 1;
+/// Exit code if the `--exec` service had to be killed: the shell's status for SIGKILL.
+const KILLED: u8 = 137;
 
 /// Runs confd until a signal arrives or, with `--onetime`, until every resource has had its pass. Requires a tokio
 /// runtime; the caller sets up logging (see [`Config::log_level`]).
 ///
 /// Exit codes: 0 after a requested shutdown or a successful `--onetime` run; 1 if the start or a `--onetime` resource
-/// failed; 130 if a second signal forced the exit. `prepare` runs only if the agent is about to start, and may add a
-/// built-in service.
+/// failed; 130 if a second signal forced the exit; 137 if the `--exec` service had to be killed. `prepare` runs only if
+/// the agent is about to start, and may add a built-in service.
 pub async fn run(
     config: Config,
     prepare: impl FnOnce(Config) -> Result<Config, Failure>,
 ) -> ExitCode {
-    warn_of_settings(&config);
+    for note in &config.notes {
+        tracing::warn!("{note}");
+    }
     if let Some(failure) = missing_folder(&config) {
         return failure.report();
     }
@@ -95,21 +98,6 @@ pub async fn run(
     }
 }
 
-fn warn_of_settings(config: &Config) {
-    for note in &config.notes {
-        tracing::warn!("{note}");
-    }
-    if config
-        .child
-        .as_ref()
-        .is_some_and(|child| has_second_command(&child.command))
-    {
-        tracing::warn!(
-            "--exec runs only its first command: write --exec \"sh -c 'FIRST && exec LAST'\""
-        );
-    }
-}
-
 /// Fails if `--resource` names no resource. Returns that name if it is one file of a set or a `for_each`.
 fn selected_file(config: &Config) -> Result<Option<String>, Fault> {
     if config.only.is_none() {
@@ -132,16 +120,6 @@ fn require_file(agent: &Agent, selected: Option<String>, code: ExitCode) -> Exit
     }
 }
 
-/// Whether a command follows `&&`, `||`, `;` or a line break, outside quotes and substitutions.
-fn has_second_command(line: &str) -> bool {
-    let pattern =
-        r#"(?s)\\.|'[^']*'|"(?:[^"\\]|\\.)*"|`[^`]*`|\$\([^)]*\)|(&&|\|\||[;\n])\s*[^\s#]"#;
-    let parts = Regex::new(pattern).expect("the pattern is a constant");
-    parts
-        .captures_iter(line.trim())
-        .any(|part| part.get(1).is_some())
-}
-
 /// Fails a run that ends by itself and has no folder of resources, because it would succeed without any work. A host of `muster
 /// up` need not have the default folder, and the original confd accepts a missing one.
 fn missing_folder(config: &Config) -> Option<Failure> {
@@ -153,7 +131,8 @@ fn missing_folder(config: &Config) -> Option<Failure> {
         None => config.onetime,
     };
     let (problem, advice) = verb::layout::missing(&config.confdir)?;
-    (needs_folder && !config.as_original).then(|| Failure::new(problem).hint(advice))
+    (needs_folder && !config.as_original && config.env_from.is_none())
+        .then(|| Failure::new(problem).hint(advice))
 }
 
 /// Validates resources and templates. With `--preflight`, also checks that their keys can be read.
@@ -289,7 +268,7 @@ async fn serve_with_exec(
     loop {
         let next = tokio::select! {
             // The future is pinned outside the loop, so it keeps its state.
-            () = &mut supervisor => return ExitCode::SUCCESS,
+            stopped = &mut supervisor => return exit_code(stopped),
             // Signals stay pending until taken.
             () = signals.shutdown.requested() => SupervisorCommand::Stop,
             _ = signals.hangup.recv() => {
@@ -305,12 +284,19 @@ async fn serve_with_exec(
         if next == SupervisorCommand::Stop {
             tokio::select! {
                 // A running step may need the supervisor, which keeps its state.
-                () = &mut supervisor => return ExitCode::SUCCESS,
+                stopped = &mut supervisor => return exit_code(stopped),
                 () = agent.halt() => {}
             }
         }
         // Fails if the supervisor has ended or its queue is full; the next signal then tries again.
         stopping |= order.try_send(next).is_ok() && next == SupervisorCommand::Stop;
+    }
+}
+
+fn exit_code(stopped: Stopped) -> ExitCode {
+    match stopped {
+        Stopped::InTime => ExitCode::SUCCESS,
+        Stopped::Killed => ExitCode::from(KILLED),
     }
 }
 

@@ -3,6 +3,7 @@
 
 pub mod additions;
 mod cases;
+mod checks;
 mod clearing;
 pub mod diff;
 mod doctor;
@@ -63,7 +64,7 @@ pub(crate) async fn run(request: &Request, config: &Config) -> ExitCode {
     }
     let result = match request.verb {
         Verb::Init => init::run(config),
-        Verb::Diff => diff::run(config, request.json).await,
+        Verb::Diff => diff::run(config, request).await,
         Verb::Render => rendering::run(config, request.explain).await,
         Verb::Lint => lint::run(config).await,
         Verb::Test => cases::run(config, request.json),
@@ -95,7 +96,7 @@ pub(crate) async fn run(request: &Request, config: &Config) -> ExitCode {
 
 /// Warns of a `--confdir` whose resources confd does not find.
 pub(super) fn warn_of_layout(config: &Config) {
-    if config.only.is_none() {
+    if config.only.is_none() && config.env_from.is_none() {
         for warning in layout::warnings(&config.confdir) {
             eprintln!("warning: {warning}");
         }
@@ -259,12 +260,12 @@ fn scope(compiled: &CompiledResource) -> Scope {
     compiled.resource.scope()
 }
 
-/// The warnings of a rehearsal, with secrets redacted. It looks up no name and reads no file.
+/// The findings of a rehearsal, with secrets redacted. It looks up no name and reads no file.
 fn rehearse(
     compiled: &CompiledResource,
     snapshot: &Snapshot,
     finder: &mut SecretsFinder,
-) -> Vec<String> {
+) -> rehearsal::Findings {
     let env = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     let globals = Globals {
@@ -273,9 +274,16 @@ fn rehearse(
         timer: Some(run::time_limit()),
         ..Globals::default()
     };
-    let found = rehearsal::warnings(&compiled.resource, &*compiled.template, snapshot, &globals);
+    let found = rehearsal::findings(&compiled.resource, &*compiled.template, snapshot, &globals);
     let hidden = finder.secrets(compiled, snapshot);
-    found.iter().map(|text| hidden.redact(text)).collect()
+    rehearsal::Findings {
+        error: found.error.map(|text| hidden.redact(&text)),
+        warnings: found
+            .warnings
+            .iter()
+            .map(|text| hidden.redact(text))
+            .collect(),
+    }
 }
 
 /// Renders a resource and redacts secrets in its error.

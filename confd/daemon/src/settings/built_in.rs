@@ -9,7 +9,7 @@ use std::sync::Arc;
 use catalog::agent::{Crashes, MissingForAuth, OldWorkers};
 use confd_decide::agent::Fault;
 use confd_decide::child::Settings;
-use confd_deliver::supervisor::{self, Change, Inbox, SupervisorCommand};
+use confd_deliver::supervisor::{self, Change, Inbox, Stopped, SupervisorCommand};
 use confd_templates::render::engine::Sources;
 use confd_templates::render::relayed::Way;
 use tokio::sync::{mpsc, watch};
@@ -92,20 +92,23 @@ pub(crate) async fn supervise(
     settings: Settings,
     inbox: Inbox,
     commands: mpsc::Receiver<SupervisorCommand>,
-) {
+) -> Stopped {
     if built_in.is_none() {
         confd_deliver::background::adopt_orphans();
     }
     let supervising = async {
         match &built_in {
-            Some(built_in) => built_in.supervise(inbox.changes, commands).await,
+            Some(built_in) => {
+                built_in.supervise(inbox.changes, commands).await;
+                Stopped::InTime
+            }
             None => supervisor::supervise(settings, inbox, commands).await,
         }
     };
     tokio::select! {
         // Neither arm is cancelled before the service has stopped.
-        () = supervising => {}
-        () = supervisor::reap_orphans() => {}
+        stopped = supervising => stopped,
+        () = supervisor::reap_orphans() => Stopped::InTime,
     }
 }
 

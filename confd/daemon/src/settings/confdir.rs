@@ -16,7 +16,7 @@ use confd_decide::vars;
 use confd_templates::render::calls::tag_bytes;
 use confd_templates::render::engine::{self, CompileOptions, EngineName, Sources, Template};
 use confd_templates::render::hash::ContentHash;
-use confd_templates::render::mistakes;
+use confd_templates::render::{mistakes, usage};
 
 use crate::settings::language;
 
@@ -244,6 +244,13 @@ fn add_warnings(compiled: &mut CompiledResource, sources: &Sources, resource_tex
             .filter_map(|name| str::from_utf8(engine::source(sources, name)?).ok())
             .collect();
         warnings = vars::warnings(resource, &used, resource_text);
+        for name in compiled.template.files() {
+            let text = sources.get(name).and_then(|text| str::from_utf8(text).ok());
+            let found = usage::findings(text.unwrap_or_default(), used.len() == 1);
+            // A render reports the errors itself.
+            let found = found.iter().filter(|one| !one.is_error);
+            warnings.extend(found.map(|one| format!("{name}:{}: {}", one.line, one.text)));
+        }
     }
     if !resource.is_set() {
         warnings.extend(mistakes::warnings(&resource.src, resource.engine, sources));

@@ -47,6 +47,7 @@ use confd_templates::render::glob::Glob;
 use confd_templates::render::hash::ContentHash;
 
 use crate::settings::built_in::BuiltIn;
+use crate::settings::env_from::EnvFrom;
 
 pub const CONFDIR_DEFAULT: &str = "/etc/confd";
 /// Where the state of applied files is kept.
@@ -70,6 +71,9 @@ pub struct Args {
     /// With render: show which line read which key at which revision; with --listen also the status of the agent there
     #[arg(long)]
     pub explain: bool,
+    /// With diff: run each resource's check_cmd on its new file; exits 1 if a check fails
+    #[arg(long)]
+    pub check: bool,
     /// With diff, lint, test and history: print JSON
     #[arg(long)]
     pub json: bool,
@@ -257,6 +261,8 @@ pub struct Config {
     pub state_dir: Option<PathBuf>,
     /// The service to start after the first render and then supervise.
     pub child: Option<confd_decide::child::Settings>,
+    /// The keys that become that service's variables.
+    pub env_from: Option<EnvFrom>,
     /// The service whose resource the program generates; see [`Config::with_built_in`].
     pub built_in: Option<Arc<dyn BuiltIn>>,
     /// This host's name in its status and for templates; `None` takes the kernel's.
@@ -318,6 +324,7 @@ impl Config {
             connect_timeout: Duration::from_secs(30),
             state_dir: None,
             child: None,
+            env_from: None,
             built_in: None,
             node: None,
             registered: None,
@@ -384,6 +391,7 @@ impl Args {
         if let BackendKind::Vault(vault) = &mut backend {
             vault.state_dir = Some(state_dir.clone());
         }
+        let env_from = self.exec.env_from(&file, &state_dir)?;
         let is_store = matches!(backend, BackendKind::Store(_));
         Ok(Config {
             backend,
@@ -394,6 +402,7 @@ impl Args {
             request: self.verb.map(|verb| Request {
                 verb,
                 explain: self.explain,
+                check: self.check,
                 json: self.json,
                 to: self.to,
             }),
@@ -420,7 +429,8 @@ impl Args {
             startup_timeout,
             connect_timeout,
             state_dir: Some(state_dir),
-            child: self.child(&file)?,
+            child: self.child(&file, env_from.as_ref())?,
+            env_from,
             built_in: None,
             node: None,
             registered: None,

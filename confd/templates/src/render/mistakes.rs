@@ -69,6 +69,10 @@ const TERA_FORMS: &[(&str, &str)] = &[
         "Tera has no methods: use a filter, as in text | upper, or {% for key, value in map %}",
     ),
     (
+        r"\)(\[[^\]]*\])*\??\.[A-Za-z_]",
+        "a field cannot follow a call; name the result first: {% set one = services(name=\"db\") | first %}{{ one.hostport }}",
+    ),
+    (
         r"\(\s*\w+\s*:|\|\s*\w+\s*:",
         "write arguments as (name=value)",
     ),
@@ -79,7 +83,37 @@ const TERA_FORMS: &[(&str, &str)] = &[
     (r#""\s+\w+="#, "separate arguments with commas"),
 ];
 
-/// The same for Go.
+/// Filters of Jinja and Ansible that Tera lacks, each with the way that works.
+const JINJA_FILTERS: &[(&str, &str)] = &[
+    ("map", "[one.hostport for one in list]"),
+    (
+        "selectattr rejectattr select reject",
+        "[one for one in list if one.port == 80]",
+    ),
+    ("tojson to_json to_nice_json", "| json_encode"),
+    ("from_json fromjson", "| parse_json"),
+    ("to_yaml to_nice_yaml toyaml toYaml", "| yaml_encode"),
+    ("urlencode urlencode_strict urlquery", "| url_encode"),
+    ("b64encode", "| b64_encode"),
+    ("b64decode", "| b64_decode"),
+    ("bool", "| parse_bool"),
+    ("string", "| str"),
+    ("count", "| length"),
+    ("d", "| default(value=…)"),
+    ("list", "the value alone, or [one for one in …]"),
+    ("items dictsort dict2items", "{% for key, value in map %}"),
+    ("min", "| sort | first"),
+    ("max", "| sort | last"),
+    ("sum", "{% set_global total = total + one %} in a loop"),
+    ("format", "\"a\" ~ value ~ \"b\""),
+    ("ternary", "\"a\" if condition else \"b\""),
+    ("regex_search", "| regex_find(pat=…)"),
+    ("basename", "| base"),
+    ("dirname", "| dir"),
+    ("quote", "| shell_quote"),
+];
+
+/// The same as [`TERA_FORMS`] for Go.
 const GO_FORMS: &[(&str, &str)] = &[
     (r"\w\(\s*\w+\s*=", IS_TERA),
     (
@@ -137,8 +171,9 @@ const MISLEADING_FORMS: [(&str, &str); 6] = [
         "get prints the key with its value; getv gives the value alone",
     ),
     (
-        r"\{%-? *if (?:not )?getv\(key=[^(),]*\) *-?%\}",
-        "a value is text, so \"false\" counts as true; add `| parse_bool`, or compare it",
+        // `usage.rs` finds the same in Tera. With another default, the template asks whether there is a value.
+        r#"\{\{-? *(?:else )?if (?:not )?\(?(?:(?:getv|key) "[^"]*"|(?:getv|getenv|keyOrDefault) "[^"]*" "(?:true|false)")\)? *-?\}\}"#,
+        "a value is text, so \"false\" counts as true; add `| parseBool`, or compare it",
     ),
 ];
 
@@ -200,8 +235,11 @@ pub fn explain(mut error: TemplateError, engine: EngineName, sources: &Sources) 
         found.map(|(_, hint)| (*hint).to_owned())
     };
     let own = error.hint.take();
-    error.hint = if is_tera {
-        own.or_else(|| form(TERA_FORMS))
+    error.hint = if tag.contains(['\u{a0}', '\u{202f}', '\u{200b}', '\u{3000}']) {
+        syntax::textfile::lookalike(&text, position.0).or(own)
+    } else if is_tera {
+        (jinja_filter(tag).or(own))
+            .or_else(|| form(TERA_FORMS))
             .or_else(|| unnamed_argument(tag))
             .or_else(|| unbalanced(&tags))
     } else if regex(TERA_TAG).is_match(&text) {
@@ -280,6 +318,16 @@ fn tags(text: &str, is_tera: bool) -> Vec<Tag> {
         Tag { position, text }
     });
     all.collect()
+}
+
+fn jinja_filter(tag: &str) -> Option<String> {
+    regex(r"\|\s*(\w+)").captures_iter(tag).find_map(|filter| {
+        let name = &filter[1];
+        let (_, form) = JINJA_FILTERS
+            .iter()
+            .find(|(names, _)| names.split(' ').any(|known| known == name))?;
+        Some(format!("Tera has no filter `{name}`: write {form}"))
+    })
 }
 
 fn unnamed_argument(tag: &str) -> Option<String> {

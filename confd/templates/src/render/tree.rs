@@ -411,13 +411,16 @@ impl Reader {
 
     /// Reads everything below a path, in key order. Each value has its relative path, like `/a/b`. Fails if a value is
     /// not UTF-8.
-    pub(crate) fn descendants(&mut self, path: &str) -> Result<Vec<(String, String)>, ReadError> {
+    pub fn descendants(&mut self, path: &str) -> Result<Vec<(String, String)>, ReadError> {
         let directory = clean(path);
         self.reads.record_tree(&directory);
         let mut found = Vec::new();
         let pairs = self.below(&directory);
         for (rest, entry) in pairs.filter(|(rest, entry)| !is_directory_marker(rest, entry)) {
-            found.push((rest.to_owned(), pair(rest, entry).text()?.to_owned()));
+            let text = str::from_utf8(&entry.value).map_err(|_| ReadError::Binary {
+                key: format!("{directory}{rest}"),
+            })?;
+            found.push((rest.to_owned(), text.to_owned()));
         }
         for (rest, value) in found.iter_mut().filter(|(_, value)| value.starts_with('{')) {
             let shown = self.shown(Pair {

@@ -32,7 +32,9 @@ impl World {
             reload_signal: (self.setup.reload == Reload::ExecSignal).then_some("HUP"),
             stop_signal: STOP_SIGNAL,
             kill_timeout: Duration::from_secs(10),
+            stop_timeout: Duration::from_secs(10),
             env_file: None,
+            env_from_file: None,
             only: None,
         };
         self.confd.machine.enable_exec(None);

@@ -4,6 +4,7 @@
 //! - resource: web            # file in conf.d without its extension; for for_each and sets add the name: sites/a
 //!   name: two servers        # for the report
 //!   keys: {/services/a: "10.0.0.1:80"}
+//!   services: [{name: web, address: 10.0.0.1, port: 80}]   # instances in short
 //!   env: {REGION: eu}        # environment variables for the template
 //!   expect: "server 10.0.0.1:80;\n"   # the whole text; or
 //!   contains: ["10.0.0.1"]   # substrings that must occur, and
@@ -16,9 +17,13 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use catalog::record::Record;
 use confd_decide::agent::Fault;
 use confd_decide::plan::Manifest;
 use confd_templates::render::engine::Globals;
+use confd_templates::render::fixture::Instance;
+use confd_templates::render::reads::{Read, ReadSet};
+use confd_templates::render::tree::Scope;
 use serde::Deserialize;
 use serde_json::json;
 use store_client::mirror::{KeyState, Snapshot};
@@ -37,6 +42,8 @@ struct Case {
     name: String,
     #[serde(default)]
     keys: BTreeMap<String, String>,
+    #[serde(default)]
+    services: Vec<Instance>,
     #[serde(default)]
     env: BTreeMap<String, String>,
     expect: Option<String>,
@@ -60,7 +67,7 @@ pub(super) fn run(config: &Config, is_json: bool) -> Result<u8, Fault> {
     for (file, text) in files(config)? {
         let cases: Vec<Case> = syntax::yaml::from_str(&text).map_err(|error| {
             Fault::new(format!("tests/{file}: {error}")).with_hint(
-                "the file must be a list of fixtures, each with resource, keys and expect",
+                "the file must be a list of fixtures, each with resource, keys or services, and expect",
             )
         })?;
         for case in cases {
@@ -128,17 +135,65 @@ fn files(config: &Config) -> Result<BTreeMap<String, String>, Fault> {
 }
 
 impl Case {
+    /// The keys, and the records of the short instances below the resource's prefix.
+    fn snapshot(&self, prefix: &str) -> Result<Snapshot, Fault> {
+        let mut entries = BTreeMap::new();
+        let mut insert = |key: String, value: String, revision| {
+            let entry = KeyState {
+                value: Bytes::from(value),
+                create_revision: revision,
+                mod_revision: revision,
+            };
+            entries.insert(Bytes::from(key), entry)
+        };
+        for (key, value) in &self.keys {
+            insert(key.clone(), value.clone(), 1);
+        }
+        // Created one after the other, which decides between two claims of a route.
+        for (revision, instance) in (1..).zip(&self.services) {
+            let record = instance
+                .record()
+                .map_err(|error| Fault::new(format!("service {}: {error}", instance.name)))?;
+            let key = format!(
+                "{}/services/{}/{}",
+                prefix.trim_end_matches('/'),
+                record.name,
+                record.instance
+            );
+            if insert(key.clone(), record.to_json(), revision).is_some() {
+                return Err(Fault::new(format!(
+                    "two instances have the key {key}: give each its own `instance`"
+                )));
+            }
+        }
+        Ok(Snapshot::from_entries(1, entries.into_iter().collect()))
+    }
+
+    /// Fails if the render has skipped a record, as confd does with an invalid one.
+    fn require_valid_records(&self, scope: &Scope, reads: &ReadSet) -> Result<(), Fault> {
+        for (key, value) in &self.keys {
+            let is_record = scope.path(key.as_bytes()).is_some_and(|path| {
+                let is_below = |root: &String| {
+                    path.strip_prefix(root.as_str())
+                        .is_some_and(|rest| rest.starts_with('/'))
+                };
+                !path.ends_with('/')
+                    && reads.registries.iter().any(is_below)
+                    && reads
+                        .entries()
+                        .any(|read| matches!(read, Read::Tree(_)) && read.covers(path))
+            });
+            if let (true, Err(error)) = (is_record, Record::from_json(value.as_bytes())) {
+                return Err(Fault::new(format!(
+                    "{key} is no valid record: {error}; write `services: [{{name: web, address: 10.0.0.1, port: 80}}]` instead"
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// Runs the fixture; the error describes the mismatch.
     fn outcome(&self, compiled_resources: &CompiledResources) -> Result<(), Fault> {
-        let entries = self.keys.iter().map(|(key, value)| {
-            let entry = KeyState {
-                value: Bytes::from(value.clone()),
-                create_revision: 1,
-                mod_revision: 1,
-            };
-            (Bytes::from(key.clone()), entry)
-        });
-        let snapshot = Snapshot::from_entries(1, entries.collect());
         // The resource has the fixture's name, or a start of it if it uses `for_each`.
         let ends = self
             .resource
@@ -147,7 +202,10 @@ impl Case {
             .chain([self.resource.len()]);
         let named = ends.filter_map(|end| compiled_resources.get_key_value(&self.resource[..end]));
         let named = named.map(|(name, compiled)| (name.clone(), compiled.clone()));
-        let expanded = super::expand_for_each(named.collect(), &snapshot, &Manifest::default());
+        let named: CompiledResources = named.collect();
+        let first = named.values().flatten().next();
+        let snapshot = self.snapshot(first.map_or("", |compiled| &compiled.resource.prefix))?;
+        let expanded = super::expand_for_each(named, &snapshot, &Manifest::default());
         let compiled = match expanded.get(&self.resource) {
             None if compiled_resources.contains_key(&self.resource) => {
                 return Err(Fault::new(
@@ -164,9 +222,11 @@ impl Case {
             timer: Some(crate::daemon::run::time_limit()),
             ..Globals::default()
         };
-        let result =
-            super::render_redacted(compiled, &snapshot, &globals, &mut Default::default()).result;
-        let result = result.map(|text| String::from_utf8_lossy(&text).into_owned());
+        let output = super::render_redacted(compiled, &snapshot, &globals, &mut Default::default());
+        self.require_valid_records(&compiled.resource.scope(), &output.reads)?;
+        let result = output
+            .result
+            .map(|text| String::from_utf8_lossy(&text).into_owned());
         let text = match (result, &self.fails) {
             (Err(fault), Some(part)) if fault.message.contains(part.as_str()) => return Ok(()),
             (Err(fault), _) => return Err(fault),

@@ -13,11 +13,12 @@ use confd_templates::render::engine::Location;
 use serde::Serialize;
 use store_client::mirror::Snapshot;
 
+use super::checks::{self, Check, Checked};
 use super::{EXIT_PENDING, FAILED};
 use crate::daemon::run;
 use crate::daemon::run::preview::{SecretsFinder, colourize, has_colours};
-use crate::settings::confdir::CompiledResource;
-use crate::settings::config::Config;
+use crate::settings::confdir::{CompiledResource, CompiledResources};
+use crate::settings::config::{Config, Request};
 
 /// The effect that a pass would have on a file.
 #[derive(Debug, Serialize)]
@@ -48,15 +49,29 @@ struct Row<'a> {
     dest: Option<&'a Path>,
     #[serde(flatten)]
     outcome: &'a Outcome,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    check: Option<&'a Check>,
 }
 
-pub(super) async fn run(config: &Config, json: bool) -> Result<u8, Fault> {
-    let found = outcomes(config).await?;
-    if json {
+pub(super) async fn run(config: &Config, request: &Request) -> Result<u8, Fault> {
+    let whole = super::compiled_resources(config)?;
+    let files = super::flatten_sets(whole.clone());
+    let snapshot = super::snapshot(config, &files).await?;
+    let found = compare_all(config, files, &snapshot)?;
+    let mut checked = Vec::new();
+    if request.check {
+        let whole = super::expand_for_each(whole, &snapshot, &Default::default());
+        checked = checks::run(&whole, &snapshot, &run::globals(config)).await;
+    }
+    if request.json {
         let rows = found.iter().map(|(resource, dest, outcome)| Row {
             resource,
             dest: dest.as_deref(),
             outcome,
+            check: (checked
+                .iter()
+                .find(|one| dest.iter().any(|dest| one.dests.contains(dest))))
+            .map(|one| &one.check),
         });
         let text = serde_json::to_string_pretty(&rows.collect::<Vec<_>>());
         super::print(&(text.unwrap_or_default() + "\n"));
@@ -64,8 +79,15 @@ pub(super) async fn run(config: &Config, json: bool) -> Result<u8, Fault> {
         for (name, _, outcome) in &found {
             print_outcome(config, name, outcome);
         }
+        checked.iter().for_each(Checked::print);
     }
-    Ok(status(&found))
+    // A script that accepts pending changes must not pass a file that was never checked.
+    let has_failed = checked.iter().any(Checked::has_failed)
+        || (request.check
+            && found
+                .iter()
+                .any(|(.., outcome)| matches!(outcome, Outcome::Fault { .. })));
+    Ok(if has_failed { FAILED } else { status(&found) })
 }
 
 /// The exit code. A pending change takes precedence over an error.
@@ -83,6 +105,14 @@ pub(super) fn status(found: &[FileOutcome]) -> u8 {
 pub async fn outcomes(config: &Config) -> Result<Vec<FileOutcome>, Fault> {
     let compiled_resources = super::flatten_sets(super::compiled_resources(config)?);
     let snapshot = super::snapshot(config, &compiled_resources).await?;
+    compare_all(config, compiled_resources, &snapshot)
+}
+
+fn compare_all(
+    config: &Config,
+    compiled_resources: CompiledResources,
+    snapshot: &Snapshot,
+) -> Result<Vec<FileOutcome>, Fault> {
     // The manifest records the files of deleted `for_each` names.
     let manifest = StateFile::read(config.state_dir.as_deref()).unwrap_or_else(|error| {
         super::print_note(&format!(
@@ -90,7 +120,7 @@ pub async fn outcomes(config: &Config) -> Result<Vec<FileOutcome>, Fault> {
         ));
         Default::default()
     });
-    let compiled_resources = super::expand_selected(compiled_resources, &snapshot, &manifest)?;
+    let compiled_resources = super::expand_selected(compiled_resources, snapshot, &manifest)?;
     let globals = run::globals(config);
     let mut finder = SecretsFinder::default();
     let found = compiled_resources.into_iter().map(|(name, compiled)| {
@@ -99,7 +129,7 @@ pub async fn outcomes(config: &Config) -> Result<Vec<FileOutcome>, Fault> {
             .ok()
             .map(|compiled| compiled.resource.dest.clone());
         let outcome =
-            compiled.and_then(|compiled| compare(&compiled, &snapshot, &globals, &mut finder));
+            compiled.and_then(|compiled| compare(&compiled, snapshot, &globals, &mut finder));
         let fault = |Fault {
                          message,
                          hint,

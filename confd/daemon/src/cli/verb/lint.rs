@@ -9,8 +9,10 @@ use confd_decide::reload::Driver;
 use confd_decide::resource::{Resource, Secrecy};
 use confd_deliver::drivers::container_warnings;
 use confd_templates::render::calls::Call;
+use confd_templates::render::engine::EngineName;
 use confd_templates::render::explain::{first_secret_call, lint_calls};
 use confd_templates::render::relayed::Way;
+use confd_templates::render::{arguments, usage};
 use rustix::fs::statfs;
 use store_client::mirror::Snapshot;
 
@@ -18,6 +20,7 @@ use super::FAILED;
 use super::excerpt::{excerpt, template_text};
 use super::findings::{self, Finding, Severity};
 use super::rendering::calls_of;
+use crate::settings::confdir::CompiledResource;
 use crate::settings::config::Config;
 
 /// Prints one line per finding.
@@ -75,12 +78,10 @@ pub(super) async fn run(config: &Config) -> Result<u8, Fault> {
         }
         let mut one = compiled.clone();
         one.resource = sample.map_or(one.resource, Into::into);
-        let rehearsed = super::rehearse(
-            &one,
-            &Snapshot::from_entries(1, Vec::new()),
-            &mut Default::default(),
-        );
-        for warning in rehearsed.into_iter().chain(delivery_warning(&one.resource)) {
+        for (is_error, text) in template_findings(config, &one) {
+            line(name, is_error, &text);
+        }
+        if let Some(warning) = delivery_warning(&one.resource) {
             line(name, false, &warning);
         }
         if let Some(warning_text) = secret_warning(&calls, &compiled.resource) {
@@ -103,6 +104,33 @@ pub(super) async fn run(config: &Config) -> Result<u8, Fault> {
     let checked = plural(compiled_resources.len(), "resource");
     let has_passed = findings::print(config, &checked, &found);
     Ok(if has_passed { 0 } else { FAILED })
+}
+
+/// The errors in the source, or else the findings of a rehearsal, which would repeat one of them. True marks an error.
+fn template_findings(config: &Config, compiled: &CompiledResource) -> Vec<(bool, String)> {
+    let (resource, files) = (&compiled.resource, compiled.template.files());
+    let is_tera = EngineName::select(&resource.src, resource.engine) == EngineName::Tera;
+    let mut errors = Vec::new();
+    for file in files.iter().filter(|_| is_tera) {
+        let source = template_text(&config.confdir, file).unwrap_or_default();
+        let found = arguments::findings(&source)
+            .into_iter()
+            .chain(usage::findings(&source, files.len() == 1));
+        let found = found.filter(|one| one.is_error);
+        errors.extend(found.map(|one| (true, format!("{file}:{}: {}", one.line, one.text))));
+    }
+    if !errors.is_empty() {
+        return errors;
+    }
+    let no_keys = Snapshot::from_entries(1, Vec::new());
+    let rehearsed = super::rehearse(compiled, &no_keys, &mut Default::default());
+    let warnings = rehearsed.warnings.into_iter().map(|text| (false, text));
+    rehearsed
+        .error
+        .map(|text| (true, text))
+        .into_iter()
+        .chain(warnings)
+        .collect()
 }
 
 /// nginx and haproxy read their files only at a reload. This is no warning, because `--exec` may be given only to the agent.

@@ -152,7 +152,8 @@ fn warnings(
     }
     // A rehearsal takes seven renders, which is too slow for each name of a `for_each`. `lint` rehearses one of them.
     if resource.expanded_from.is_none() {
-        found.extend(super::rehearse(compiled, snapshot, finder));
+        let rehearsed = super::rehearse(compiled, snapshot, finder);
+        found.extend(rehearsed.error.into_iter().chain(rehearsed.warnings));
     }
     found
 }

@@ -18,6 +18,12 @@ pub enum StartError {
         #[source]
         source: std::io::Error,
     },
+    #[error("keep the variables of --env-from in {}", path.display())]
+    Variables {
+        path: std::path::PathBuf,
+        #[source]
+        source: std::io::Error,
+    },
     /// The configuration directory cannot be read.
     #[error(transparent)]
     Confdir(#[from] confdir::ConfdirError),
@@ -32,6 +38,7 @@ impl StartError {
             ),
             Self::Listen { .. } => Some("use an address of this host".to_owned()),
             Self::Thread { .. } => Some("raise the limit on threads and open files".to_owned()),
+            Self::Variables { .. } => Some("choose a writable folder with --state-dir".to_owned()),
             Self::Confdir(error) => error.hint(),
         }
     }

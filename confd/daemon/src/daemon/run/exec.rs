@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use confd_decide::child::Settings;
-use confd_deliver::supervisor::{Inbox, SupervisorCommand};
+use confd_deliver::supervisor::{Inbox, Stopped, SupervisorCommand};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
@@ -14,7 +14,7 @@ use crate::settings::built_in::{BuiltIn, supervise};
 #[derive(Debug)]
 pub(super) struct ExecService {
     commands: mpsc::Sender<SupervisorCommand>,
-    supervisor: JoinHandle<()>,
+    supervisor: JoinHandle<Stopped>,
 }
 
 impl ExecService {

@@ -83,6 +83,10 @@ impl Agent {
         let address = listener
             .as_ref()
             .and_then(|listener| listener.local_addr().ok());
+        if let Some(env_from) = config.env_from.as_ref().filter(|_| !config.noop) {
+            let path = env_from.file.clone();
+            (env_from.create_folder()).map_err(|source| StartError::Variables { path, source })?;
+        }
         let built_in = config.built_in.clone();
         let (status_tx, status) = watch::channel(Status::default());
         // Capacity 2, so that sending a stop does not wait for a queued reload.

@@ -38,14 +38,19 @@ const DONE: Outcome = (Ok(()), String::new());
 
 /// Runs the `check_cmd` of each staged file, then that of the set.
 pub(crate) async fn check(resource: &Resource, staged: &[Staged]) -> Outcome {
+    check_apart(resource, staged, "").await
+}
+
+/// Like [`check`], with a suffix for the names of its temporary files.
+pub(crate) async fn check_apart(resource: &Resource, staged: &[Staged], suffix: &str) -> Outcome {
     if !resource.is_set() {
         let staged = staged.first().map(|one| one.path.as_path());
-        return check_one(resource, staged.unwrap_or(&resource.dest), None).await;
+        return check_one(resource, staged.unwrap_or(&resource.dest), None, suffix).await;
     }
-    let folder = switch::check_folder(resource);
+    let folder = switch::check_folder(resource, suffix);
     let (set, files, path) = (resource.clone(), staged.to_vec(), folder.clone());
     let outcome = match blocking(move || link_set(&set, &files, &path)).await {
-        Ok(Ok(())) => check_set(resource, staged, &folder).await,
+        Ok(Ok(())) => check_set(resource, staged, &folder, suffix).await,
         Err(fault) => (Err(fault), String::new()),
         Ok(Err(error)) => {
             let fault = Fault::new(format!("lay out the set in {}: {error}", folder.display()));
@@ -57,7 +62,12 @@ pub(crate) async fn check(resource: &Resource, staged: &[Staged]) -> Outcome {
     outcome
 }
 
-async fn check_one(resource: &Resource, staged: &Path, set: Option<&Path>) -> Outcome {
+async fn check_one(
+    resource: &Resource,
+    staged: &Path,
+    set: Option<&Path>,
+    suffix: &str,
+) -> Outcome {
     let Some(command) = &resource.check_cmd else {
         return DONE;
     };
@@ -71,7 +81,8 @@ async fn check_one(resource: &Resource, staged: &Path, set: Option<&Path>) -> Ou
         None => None,
         Some(text) => {
             let (dest, text) = (resource.dest.clone(), placeholders.in_text(text));
-            match blocking(move || write_wrapper(&dest, &text)).await {
+            let suffix = suffix.to_owned();
+            match blocking(move || write_wrapper(&dest, &text, &suffix)).await {
                 Ok(Ok(wrap)) => Some(wrap),
                 Ok(Err(fault)) | Err(fault) => return (Err(fault), String::new()),
             }
@@ -98,9 +109,9 @@ impl Drop for WrapperFile {
 }
 
 /// Writes the `check_wrap` file next to the destination, so that relative paths in it resolve.
-fn write_wrapper(dest: &Path, text: &str) -> Result<WrapperFile, Fault> {
+fn write_wrapper(dest: &Path, text: &str, suffix: &str) -> Result<WrapperFile, Fault> {
     let name = dest.file_name().unwrap_or_default().to_string_lossy();
-    let path = dest.with_file_name(format!(".{name}.wrap"));
+    let path = dest.with_file_name(format!(".{name}.wrap{suffix}"));
     let written = std::fs::remove_file(&path)
         .or_else(|error| match error.kind() {
             ErrorKind::NotFound => Ok(()),
@@ -121,9 +132,9 @@ fn write_wrapper(dest: &Path, text: &str) -> Result<WrapperFile, Fault> {
     }
 }
 
-async fn check_set(resource: &Resource, staged: &[Staged], folder: &Path) -> Outcome {
+async fn check_set(resource: &Resource, staged: &[Staged], folder: &Path, suffix: &str) -> Outcome {
     for part in resource.files.iter().chain([resource]) {
-        let outcome = check_one(part, path_to_check(part, staged), Some(folder)).await;
+        let outcome = check_one(part, path_to_check(part, staged), Some(folder), suffix).await;
         if outcome.0.is_err() {
             return outcome;
         }
@@ -212,7 +223,7 @@ pub(super) async fn reload_exec(exec: Link, limit: Duration) -> Outcome {
 }
 
 /// Reloads with the resource's own driver or command. These cannot reach an `--exec` service that waits for its
-/// restart, so the supervisor then starts it on the new file.
+/// restart, or change its environment, so the supervisor then starts it on the new file.
 pub(crate) async fn reload_or_start(
     resource: &Resource,
     planned: Option<Planned>,
@@ -237,9 +248,12 @@ pub(crate) async fn reload_or_start(
     };
     tokio::select! {
         // Cancelled only when no nginx is left to reload.
-        outcome = reload(resource, planned) => if !is_down(&exec.failure.borrow()) {
-            return outcome;
-        },
+        outcome = reload(resource, planned) => {
+            let needs_start = is_down(&exec.failure.borrow()) || (outcome.0.is_ok() && exec.has_outdated_environment());
+            if !needs_start {
+                return outcome;
+            }
+        }
         // Only observes.
         true = async { exec.failure.wait_for(has_lost_master).await.is_ok() } => {}
     }

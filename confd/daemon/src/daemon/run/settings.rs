@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use agent::chain;
 use confd_decide::agent::Effect;
+use confd_decide::env_from;
 use confd_decide::resource::Definition;
 
 use super::{Runner, backend};
@@ -25,8 +26,20 @@ pub(super) struct Reloaded {
 pub(crate) fn load(config: &Config) -> Result<CompiledResources, ConfdirError> {
     let mut compiled_resources = confdir::load(&config.confdir, &config.defaults)?;
     built_in::add_resource(&mut compiled_resources, config);
+    if let Some(env_from) = &config.env_from {
+        env_from.add_resource(&mut compiled_resources, &config.defaults);
+    }
     if let Some(only) = &config.only {
+        // The program cannot start without its variables.
+        let is_needed = config.env_from.is_some() && config.request.is_none();
+        let needed = compiled_resources
+            .get(env_from::NAME)
+            .filter(|_| is_needed)
+            .cloned();
         confdir::retain_only(&mut compiled_resources, only);
+        if let Some(needed) = needed.filter(|_| !compiled_resources.is_empty()) {
+            compiled_resources.insert(env_from::NAME.to_owned(), needed);
+        }
     }
     apply_settings(config, &mut compiled_resources);
     Ok(compiled_resources)

@@ -29,7 +29,9 @@ pub(super) async fn supervise_script(
         reload_signal,
         stop_signal: "TERM",
         kill_timeout: LONG,
+        stop_timeout: LONG,
         env_file: None,
+        env_from_file: None,
         only: None,
     };
     let (change, changes) = link();

@@ -1,14 +1,17 @@
 //! Settings of the service that confd supervises: its command, reload signal, stop timeout and environment.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use confd_decide::child::Settings;
 use confd_decide::reload;
+use syntax::duration::NO_LIMIT;
 
 use super::{ConfigError, File, flag_or_file};
+use crate::settings::env_from::EnvFrom;
 
-/// 10 s: as long as Docker waits before it kills a container.
+/// 10 s: as long as Docker waits before it kills a container. It applies only to restarts: whatever stops confd has a limit of
+/// its own.
 const KILL_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 
 /// Flags of the service.
@@ -21,18 +24,47 @@ pub struct Exec {
     /// How to apply changed files: a signal, or restart [default: HUP]
     #[arg(long, value_name = "SIGNAL", env = "CONFD_EXEC_SIGNAL")]
     pub exec_signal: Option<String>,
-    /// How long the service may take to stop before it is killed [default: 10s]
+    /// How long the service may take to stop before it is killed [default: 10s at a restart, no limit when confd stops]
     #[arg(long, value_name = "TIME", env = "CONFD_EXEC_KILL_TIMEOUT")]
     pub exec_kill_timeout: Option<String>,
-    /// File of NAME=value lines for the service's environment; changes then restart the service unless --exec-signal is
-    /// set
+    /// File of NAME=value lines for the service's environment; a changed variable restarts the service, and so does any
+    /// changed file unless --exec-signal is set
     #[arg(long, value_name = "FILE", env = "CONFD_EXEC_ENV")]
     pub exec_env: Option<PathBuf>,
+    /// Give the service the keys below this prefix as variables; may be repeated, and later ones win
+    #[arg(
+        long,
+        value_name = "PREFIX",
+        env = "CONFD_ENV_FROM",
+        value_delimiter = ','
+    )]
+    pub env_from: Vec<String>,
 }
 
 impl Exec {
+    /// Returns `None` without `--env-from`.
+    pub(super) fn env_from(
+        &self,
+        file: &File,
+        state_dir: &Path,
+    ) -> Result<Option<EnvFrom>, ConfigError> {
+        let given = Some(self.env_from.join(",")).filter(|list| !list.is_empty());
+        let list = flag_or_file(&given, file.list("env_from")?).unwrap_or_default();
+        let prefixes = list
+            .split(',')
+            .map(str::trim)
+            .filter(|prefix| !prefix.is_empty());
+        let prefixes: Vec<String> = prefixes.map(str::to_owned).collect();
+        let command = flag_or_file(&self.exec, file.text("exec")?).unwrap_or_default();
+        Ok((!prefixes.is_empty()).then(|| EnvFrom::new(prefixes, &command, state_dir)))
+    }
+
     /// Validates the settings. Returns `None` without `--exec`.
-    pub(super) fn settings(&self, file: &File) -> Result<Option<Settings>, ConfigError> {
+    pub(super) fn settings(
+        &self,
+        file: &File,
+        env_from: Option<&EnvFrom>,
+    ) -> Result<Option<Settings>, ConfigError> {
         let bad = |option, value: String, problem| ConfigError::Value {
             option,
             value,
@@ -60,7 +92,7 @@ impl Exec {
             });
         };
         let reload_signal = match signal.as_deref() {
-            // Restart, because a running process cannot receive a new environment.
+            // A program that is configured by its environment rarely handles a signal.
             None if env_file.is_some() => None,
             None => Some("HUP"),
             Some("restart") => None,
@@ -72,19 +104,19 @@ impl Exec {
                 }
             },
         };
-        let kill_timeout = match kill_timeout {
-            None => KILL_TIMEOUT_DEFAULT,
-            Some(text) => {
-                let time = syntax::duration::parse_setting(&text);
-                time.ok_or_else(|| bad("--exec-kill-timeout", text, "is not a duration"))?
-            }
+        let parse = |text: String| {
+            let time = syntax::duration::parse_setting(&text);
+            time.ok_or_else(|| bad("--exec-kill-timeout", text, "is not a duration"))
         };
+        let kill_timeout = kill_timeout.map(parse).transpose()?;
         Ok(Some(Settings {
             command,
             reload_signal,
             stop_signal: "TERM",
-            kill_timeout,
+            kill_timeout: kill_timeout.unwrap_or(KILL_TIMEOUT_DEFAULT),
+            stop_timeout: kill_timeout.unwrap_or(NO_LIMIT),
             env_file,
+            env_from_file: env_from.map(|env_from| env_from.file.clone()),
             only: None,
         }))
     }
@@ -105,6 +137,7 @@ mod tests {
                 exec_signal: text(1).map(|word| (*word).to_owned()),
                 exec_kill_timeout: text(2).map(|word| (*word).to_owned()),
                 exec_env: text(3).map(PathBuf::from),
+                env_from: text(4).map(|word| (*word).to_owned()).into_iter().collect(),
             },
             ..Args::default()
         };
@@ -119,7 +152,10 @@ mod tests {
             (some.reload_signal, some.kill_timeout),
             (Some("HUP"), KILL_TIMEOUT_DEFAULT)
         );
+        assert_eq!(some.stop_timeout, NO_LIMIT);
+        assert!(settings(&["", "", "", "", "/app/"]).is_err());
         let some = settings(&["x", "SIGUSR1", "3s"]).unwrap().unwrap();
+        assert_eq!(some.stop_timeout.as_secs(), 3);
         assert_eq!(
             (some.reload_signal, some.kill_timeout.as_secs()),
             (Some("USR1"), 3)

@@ -38,6 +38,7 @@ pub(super) const FILE_KEYS: &[&str] = &[
     "exec_signal",
     "exec_kill_timeout",
     "exec_env",
+    "env_from",
 ];
 
 /// The keys that configure a backend, at the top level or in a `[backends.NAME]` table.

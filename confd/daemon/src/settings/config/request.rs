@@ -3,6 +3,7 @@
 use confd_decide::child::Settings;
 
 use super::{Args, ConfigError, File};
+use crate::settings::env_from::EnvFrom;
 
 /// A command that runs instead of the agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -44,6 +45,8 @@ pub struct Request {
     pub verb: Verb,
     /// For `render`: also show where values come from.
     pub explain: bool,
+    /// For `diff`: also run the checks on the new files.
+    pub check: bool,
     /// For `diff`, `lint`, `test` and `history`: print JSON.
     pub json: bool,
     /// For `rollback`: the generation to restore.
@@ -53,11 +56,21 @@ pub struct Request {
 impl Args {
     /// The program of `--exec`. Refuses `--onetime` beside it, which would skip the program. A run by hand may still put that flag
     /// over the settings of a running confd: those of its file, or with `--accept-loss` also its variables.
-    pub(super) fn child(&self, file: &File) -> Result<Option<Settings>, ConfigError> {
+    pub(super) fn child(
+        &self,
+        file: &File,
+        env_from: Option<&EnvFrom>,
+    ) -> Result<Option<Settings>, ConfigError> {
         let is_skipped = file.flag("onetime")?
             || (self.onetime && self.exec.exec.is_some() && !self.accept_loss);
-        match self.exec.settings(file)? {
+        match self.exec.settings(file, env_from)? {
             Some(_) if is_skipped && self.verb.is_none() => Err(ConfigError::ExecWithOnetime),
+            // `render` shows the variables without a program.
+            None if env_from.is_some() && self.verb.is_none() => Err(ConfigError::Value {
+                option: "--env-from",
+                value: self.exec.env_from.join(","),
+                problem: "requires --exec",
+            }),
             child => Ok(child),
         }
     }
@@ -72,6 +85,10 @@ impl Args {
             (
                 self.explain && self.verb != Some(Verb::Render),
                 "--explain has no effect without `muster confd render`",
+            ),
+            (
+                self.check && self.verb != Some(Verb::Diff),
+                "--check has no effect without `muster confd diff`",
             ),
             (
                 self.json

@@ -83,10 +83,17 @@ fn key(name: &str) -> Value {
             "Signal sent to the service when a file changes [HUP]",
             "USR1",
         ),
-        "exec_kill_timeout" => time("How long the service may take to stop [10s]", "30s"),
+        "exec_kill_timeout" => time(
+            "How long the service may take to stop [10s at a restart]",
+            "30s",
+        ),
         "exec_env" => text(
             "File of NAME=value lines for the service's environment",
             "/run/confd/app.env",
+        ),
+        "env_from" => list(
+            "Prefixes whose keys become the service's variables",
+            "/app/",
         ),
         "backend" => json!({
             "enum": super::access::BACKENDS, "examples": ["consul"], "description": "Where keys come from [store]",
@@ -183,7 +190,9 @@ mod tests {
                 | "client_cakeys" => {
                     continue;
                 }
-                "exec_signal" | "exec_kill_timeout" | "exec_env" => json!({"exec": "x"}),
+                "exec_signal" | "exec_kill_timeout" | "exec_env" | "env_from" => {
+                    json!({"exec": "x"})
+                }
                 "file" | "filter" => json!({"backend": "file", "file": ["/x"]}),
                 _ => json!({}),
             };

@@ -28,6 +28,8 @@ pub(super) const NAMES: &[&str] = &[
     "parse_json",
     "parse_bool",
     "json_encode",
+    "yaml_encode",
+    "url_encode",
     "b64_encode",
     "b64_decode",
     "unseal",
@@ -106,6 +108,8 @@ pub(super) fn register(tera: &mut Tera) {
     tera.register_filter("parse_json", parse_json);
     tera.register_filter("parse_bool", parse_bool);
     tera.register_filter("json_encode", json_encode);
+    tera.register_filter("yaml_encode", yaml_encode);
+    tera.register_filter("url_encode", url_encode);
     tera.register_filter("b64_encode", b64_encode);
     tera.register_filter("b64_decode", b64_decode);
     tera.register_filter("unseal", decrypt);
@@ -225,6 +229,26 @@ fn json_encode(value: &Value, kwargs: Kwargs, _: &State) -> TeraResult<String> {
         serde_json::to_string(value)
     };
     text.map_err(|error| Error::message(format!("cannot encode the value as JSON: {error}")))
+}
+
+/// Without the last line end, which the template's own line has.
+fn yaml_encode(value: &Value, kwargs: Kwargs, _: &State) -> TeraResult<String> {
+    check("yaml_encode", &kwargs, &[])?;
+    limits::reserve(value.as_str().map_or(0, str::len))?;
+    let text = serde_yaml::to_string(value)
+        .map_err(|error| Error::message(format!("cannot encode the value as YAML: {error}")))?;
+    Ok(text.strip_suffix('\n').unwrap_or(&text).to_owned())
+}
+
+/// Encodes one part of a URL, such as a password, a path segment or a query value.
+fn url_encode(value: &Value, kwargs: Kwargs, _: &State) -> TeraResult<String> {
+    check("url_encode", &kwargs, &[])?;
+    if value.is_undefined() || value.as_array().is_some() || value.as_map().is_some() {
+        return Err(Error::message("url_encode needs a text or a number"));
+    }
+    let text = value.to_string();
+    limits::reserve(3 * text.len())?;
+    Ok(syntax::percent::component(&text))
 }
 
 fn b64_encode(text: &str, kwargs: Kwargs, _: &State) -> TeraResult<String> {

@@ -173,6 +173,8 @@ pub(crate) fn encoded_forms(text: &str) -> BTreeSet<String> {
         let quotes = [("\"", double), ("'", single)];
         found.insert(replace_all(text, &[&tags[..], &quotes].concat()));
     }
+    // YAML's single quotes.
+    found.insert(text.replace('\'', "''"));
     found.insert(percent::component(text));
     found.insert(percent::component(text).replace("%20", "+"));
     found.insert(percent::component(text).replace("%2F", "/"));

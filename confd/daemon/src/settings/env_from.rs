@@ -1,0 +1,84 @@
+//! The built-in resource of `--env-from`, and the place of its file. `confd/decide/src/env_from.rs` is its template.
+//! The file is in the state folder, so that the program also starts without the store. In a read-only image it is in memory.
+
+use std::io;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use confd_decide::agent::Fault;
+use confd_decide::defaults::Defaults;
+use confd_decide::env_from::{NAME, Variables};
+use confd_decide::resource;
+use confd_templates::render::hash::ContentHash;
+use rustix::fs::{Access, access};
+use rustix::process::geteuid;
+
+use crate::settings::confdir::{CompiledResource, CompiledResources};
+
+/// Docker, Podman and Kubernetes mount a writable file system here, also in a read-only container.
+const MEMORY_FOLDER: &str = "/dev/shm";
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct EnvFrom {
+    prefixes: Vec<String>,
+    pub(crate) file: PathBuf,
+}
+
+impl EnvFrom {
+    /// Programs that share a state folder get different files.
+    pub(crate) fn new(prefixes: Vec<String>, command: &str, state_dir: &Path) -> Self {
+        let state_dir = std::path::absolute(state_dir).ok().filter(|folder| {
+            let existing = folder.ancestors().find(|folder| folder.exists());
+            existing.is_some_and(|folder| access(folder, Access::WRITE_OK).is_ok())
+        });
+        let folder = match state_dir {
+            Some(folder) => folder.join(NAME),
+            None => Path::new(MEMORY_FOLDER).join(format!("muster-{NAME}-{}", geteuid().as_raw())),
+        };
+        let hash = ContentHash::of(format!("{}\0{command}", prefixes.join("\0")).as_bytes());
+        let file = folder.join(format!("{}.env", &hash.to_string()[..8]));
+        Self { prefixes, file }
+    }
+
+    /// Creates the file's folder. Fails if another user could change the file.
+    pub(crate) fn create_folder(&self) -> io::Result<()> {
+        let folder = self.file.parent().unwrap_or(&self.file);
+        std::fs::create_dir_all(folder.parent().unwrap_or(folder))?;
+        (std::fs::DirBuilder::new().recursive(true).mode(0o700)).create(folder)?;
+        let found = std::fs::symlink_metadata(folder)?;
+        // Kubernetes' `fsGroup` opens the folders of a volume to the pod's group.
+        if found.uid() != geteuid().as_raw() || found.mode() & 0o002 != 0 {
+            return Err(io::Error::other(
+                "its folder belongs to another user, or everybody can write to it",
+            ));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn add_resource(&self, resources: &mut CompiledResources, defaults: &Defaults) {
+        if resources
+            .insert(NAME.to_owned(), self.compile(defaults))
+            .is_some()
+        {
+            tracing::warn!(
+                "ignoring resource {NAME}: --env-from uses this name; rename the resource"
+            );
+        }
+    }
+
+    fn compile(&self, defaults: &Defaults) -> Result<CompiledResource, Fault> {
+        let dest = self.file.to_string_lossy();
+        let text =
+            serde_json::json!({"src": NAME, "dest": dest, "keys": self.prefixes, "mode": "0600"})
+                .to_string();
+        let resource = resource::parse(&format!("{NAME}.yaml"), &text, defaults)?;
+        Ok(CompiledResource {
+            // The backend `env` has its own spelling of these.
+            template: Arc::new(Variables::new(resource.keys.clone())),
+            resource: Arc::new(resource),
+            version: ContentHash::of(text.as_bytes()),
+            files: Vec::new(),
+        })
+    }
+}
