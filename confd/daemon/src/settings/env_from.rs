@@ -23,6 +23,7 @@ const MEMORY_FOLDER: &str = "/dev/shm";
 pub struct EnvFrom {
     prefixes: Vec<String>,
     pub(crate) file: PathBuf,
+    is_in_memory: bool,
 }
 
 impl EnvFrom {
@@ -32,13 +33,36 @@ impl EnvFrom {
             let existing = folder.ancestors().find(|folder| folder.exists());
             existing.is_some_and(|folder| access(folder, Access::WRITE_OK).is_ok())
         });
-        let folder = match state_dir {
-            Some(folder) => folder.join(NAME),
-            None => Path::new(MEMORY_FOLDER).join(format!("muster-{NAME}-{}", geteuid().as_raw())),
+        let is_in_memory = state_dir.is_none();
+        let file = if let Some(folder) = state_dir {
+            let hash = ContentHash::of(format!("{}\0{command}", prefixes.join("\0")).as_bytes());
+            (folder.join(NAME)).join(format!("{}.env", &hash.to_string()[..8]))
+        } else {
+            // The containers of a pod share the folder, and may have the same process id.
+            let run = format!(
+                "{:?}{}",
+                std::fs::read_link("/proc/self/ns/pid").ok(),
+                std::process::id()
+            );
+            let (user, hash) = (
+                geteuid().as_raw(),
+                ContentHash::of(run.as_bytes()).to_string(),
+            );
+            Path::new(MEMORY_FOLDER).join(format!("muster-{NAME}-{user}/{}.env", &hash[..8]))
         };
-        let hash = ContentHash::of(format!("{}\0{command}", prefixes.join("\0")).as_bytes());
-        let file = folder.join(format!("{}.env", &hash.to_string()[..8]));
-        Self { prefixes, file }
+        Self {
+            prefixes,
+            file,
+            is_in_memory,
+        }
+    }
+
+    /// Call this after the program has ended. No later confd reads a file in memory.
+    pub(crate) fn remove_from_memory(&self) {
+        if self.is_in_memory {
+            // Fails if it was never rendered.
+            let _ = std::fs::remove_file(&self.file);
+        }
     }
 
     /// Creates the file's folder. Fails if another user could change the file.

@@ -119,6 +119,7 @@ impl Agent {
                     seed(started),
                     news,
                 );
+                let env_from = config.env_from.clone();
                 let mut runner = Runner::new(config, backend, status_tx, exec, orders);
                 let mut effects = Vec::new();
                 runner.pass_additions();
@@ -128,6 +129,9 @@ impl Agent {
                 // Fails only if the caller has stopped waiting.
                 let _ = started_tx.send(Ok(()));
                 runner.run(effects, watcher, listener, receive).await;
+                if let Some(env_from) = env_from {
+                    env_from.remove_from_memory();
+                }
                 if let Some(announcement) = announcement {
                     announcement.stop().await;
                 }
