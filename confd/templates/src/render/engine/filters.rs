@@ -235,9 +235,37 @@ fn json_encode(value: &Value, kwargs: Kwargs, _: &State) -> TeraResult<String> {
 fn yaml_encode(value: &Value, kwargs: Kwargs, _: &State) -> TeraResult<String> {
     check("yaml_encode", &kwargs, &[])?;
     limits::reserve(value.as_str().map_or(0, str::len))?;
-    let text = serde_yaml::to_string(value)
+    let text = serde_yaml::to_value(value)
+        .and_then(|value| serde_yaml::to_string(&with_quote_marks(value)))
         .map_err(|error| Error::message(format!("cannot encode the value as YAML: {error}")))?;
-    Ok(text.strip_suffix('\n').unwrap_or(&text).to_owned())
+    let text = text.strip_suffix('\n').unwrap_or(&text);
+    Ok(text.replace("\"\\0", "\""))
+}
+
+/// The library writes YAML 1.2, but many programs read 1.1, in which `no` is a boolean and `12:30` a number. A NUL before such a
+/// text is the only way to get quotes from it. A text that looks like that NUL's escape gets one too.
+fn with_quote_marks(value: serde_yaml::Value) -> serde_yaml::Value {
+    use serde_yaml::Value::{Mapping, Sequence, String};
+    let needs_quotes = |text: &str| {
+        let words = ["y", "n", "yes", "no", "on", "off", "=", "<<"];
+        words.iter().any(|word| text.eq_ignore_ascii_case(word))
+            || (text.trim_start_matches(['+', '-', '.']))
+                .starts_with(|first: char| first.is_ascii_digit() || first == '\0')
+            || text.contains("\\0")
+    };
+    match value {
+        String(text) if needs_quotes(&text) => String(format!("\0{text}")),
+        Sequence(items) => Sequence(items.into_iter().map(with_quote_marks).collect()),
+        Mapping(map) => {
+            let entries = map.into_iter();
+            Mapping(
+                entries
+                    .map(|(key, value)| (with_quote_marks(key), with_quote_marks(value)))
+                    .collect(),
+            )
+        }
+        other => other,
+    }
 }
 
 /// Encodes one part of a URL, such as a password, a path segment or a query value.
