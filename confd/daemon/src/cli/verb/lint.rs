@@ -46,11 +46,15 @@ pub(super) async fn run(config: &Config) -> Result<u8, Fault> {
             text: text.to_owned(),
         });
     };
-    for warning in super::layout::warnings(&config.confdir) {
-        line("confd", false, &warning);
+    if config.env_from.is_none() {
+        for warning in super::layout::warnings(&config.confdir) {
+            line("confd", false, &warning);
+        }
     }
     for (name, compiled) in &compiled_resources {
         let compiled = match compiled {
+            // The resource of `--env-from` has no source.
+            Ok(compiled) if compiled.template.files().is_empty() => continue,
             Ok(compiled) => compiled,
             Err(fault) => {
                 let location = excerpt(&config.confdir, fault.location.as_deref());
