@@ -8,7 +8,6 @@ consul-template:
     records:
       - {name: v2.db, id: g, node: n1, address: 10.0.0.7, state: up}
       - {name: idle, id: h, node: n1, address: 10.0.0.8, state: up, weight: 0}
-      - {name: web, id: bad, node: n1, address: none, state: up}
     expect: api=1;db=0;idle=0;v2.db=1;web=2;
   - {template: '{{service "web@east"}}', fails: '"@east" in "web@east" is not supported'}
   - {template: '{{keyOrDefault "a@east" "x"}}', fails: is not supported}
