@@ -332,6 +332,7 @@ mod tests {
             let compose = Compose {
                 program: PROGRAMS[0],
                 flags: Vec::new(),
+                files: Vec::new(),
                 docker_host: String::new(),
                 version: version.to_owned(),
                 may_pull: false,
