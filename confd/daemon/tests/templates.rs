@@ -82,7 +82,7 @@ struct Shipped {
 
 fn folder(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../templates")
+        .join("../../templates")
         .join(name)
 }
 
