@@ -63,8 +63,9 @@ impl Listings {
             let mut tracked = before.remove(&name).unwrap_or_default();
             if tracked.files != files {
                 let mut sites = std::mem::take(&mut tracked.listing.sites);
+                let is_new_text = tracked.files.running != files.running;
                 tracked.adopt(&files, dest.clone()).await;
-                if tracked.files.running != files.running {
+                if is_new_text {
                     sites = match tracked.listing.contents.as_ref().filter(|_| room > 0) {
                         Some(contents) => finder.sites(&files, dest.as_ref(), contents).await,
                         None => Vec::new(),

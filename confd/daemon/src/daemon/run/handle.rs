@@ -83,6 +83,10 @@ impl Agent {
         let address = listener
             .as_ref()
             .and_then(|listener| listener.local_addr().ok());
+        if let Some(env_from) = config.env_from.as_ref().filter(|_| !config.noop) {
+            let path = env_from.file.clone();
+            (env_from.create_folder()).map_err(|source| StartError::Variables { path, source })?;
+        }
         let built_in = config.built_in.clone();
         let (status_tx, status) = watch::channel(Status::default());
         // Capacity 2, so that sending a stop does not wait for a queued reload.
@@ -115,6 +119,7 @@ impl Agent {
                     seed(started),
                     news,
                 );
+                let env_from = config.env_from.clone();
                 let mut runner = Runner::new(config, backend, status_tx, exec, orders);
                 let mut effects = Vec::new();
                 runner.pass_additions();
@@ -124,6 +129,9 @@ impl Agent {
                 // Fails only if the caller has stopped waiting.
                 let _ = started_tx.send(Ok(()));
                 runner.run(effects, watcher, listener, receive).await;
+                if let Some(env_from) = env_from {
+                    env_from.remove_from_memory();
+                }
                 if let Some(announcement) = announcement {
                     announcement.stop().await;
                 }
