@@ -103,7 +103,11 @@ fn both_proxies_are_adopted_and_no_file_ever_lacks_its_server() {
         Nginx::start(home, MAIN, ports[0]),
         Haproxy::start(&home.join("haproxy.cfg")),
     );
-    let mut host = Host::new("h1").with(&[&format!("--confdir={}", home.join("live").display())]);
+    let mut host = Host::new("h1").with(&[
+        "--log-level",
+        "info",
+        &format!("--confdir={}", home.join("live").display()),
+    ]);
     host.start();
     wait::until("the registrator's status", wait::LONG, || {
         let status = host.try_run(&["ctl", "get", "/muster/status/registrator/h1"])?;
