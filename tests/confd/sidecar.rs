@@ -9,8 +9,9 @@ use end_to_end::wait;
 use super::init::run;
 use super::{Fixture, muster};
 
-/// Notes its start and each SIGUSR2 with the value of `N`.
-const PROGRAM: &str = "cd \"$(dirname \"$0\")/out\"\ntrap 'echo signal $N >> seen' USR2\ntrap 'echo end >> seen; exit' TERM\n\
+/// Notes its start and each SIGUSR2 with the value of `N`. Its end needs a reader of its output.
+const PROGRAM: &str = "cd \"$(dirname \"$0\")/out\"\ntrap 'echo signal $N >> seen' USR2\n\
+    trap 'sleep 0.1; echo stopping; echo end >> seen; exit' TERM\n\
     echo start $N >> seen\nwhile :; do sleep 0.05; done\n";
 
 /// `HERE` in a flag is the agent's folder.

@@ -30,8 +30,8 @@ pub(crate) fn command(line: &str, has_shell: bool) -> io::Result<Command> {
     Ok(command)
 }
 
-/// The process that a signal is for: `pid`, or its oldest child while it is the shell of `line` and has no trap for the signal.
-pub(crate) fn receiver(pid: Pid, line: &str, signal: Signal) -> Pid {
+/// `pid`, and its oldest child while it is the shell of `line` and has no trap for the signal. The signal is for the last of them.
+pub(crate) fn path_to_program(pid: Pid, line: &str, signal: Signal) -> Vec<Pid> {
     let shell = format!("{SHELL} -c {}", with_exec(line));
     let child = |pid: &Pid| {
         let pid = pid.as_raw_nonzero().get();
@@ -40,9 +40,7 @@ pub(crate) fn receiver(pid: Pid, line: &str, signal: Signal) -> Pid {
         }
         Pid::from_raw(listed_children(pid)?.first()?.cast_signed())
     };
-    std::iter::successors(Some(pid), child)
-        .last()
-        .unwrap_or(pid)
+    std::iter::successors(Some(pid), child).collect()
 }
 
 #[cfg(test)]

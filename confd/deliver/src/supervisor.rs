@@ -156,6 +156,7 @@ pub async fn supervise(
         reload_signal: settings.reload_signal,
         is_leaving: false,
         stop_signal: None,
+        stopping: None,
         child: None,
         guard: None,
         group: ProcessGroup(None),
@@ -273,6 +274,8 @@ struct Supervisor {
     is_leaving: bool,
     /// The container's stop signal, if this run was passed it while it was no known program, such as an entry point.
     stop_signal: Option<Signal>,
+    /// The program below the shell, once it has got SIGTERM. The rest of its pipeline must outlast it.
+    stopping: Option<Pid>,
     child: Option<Child>,
     /// See [`guard`].
     guard: Option<Child>,
@@ -412,14 +415,19 @@ impl Supervisor {
             .is_some_and(|signal| killed_by == Some(signal.as_raw()))
     }
 
-    fn signal(&self, signal: Signal) {
-        if let Some(pid) = self.pid() {
-            // A shell that is still there must end too, or it would start its next command. The rest of its group follows.
-            let receiver = match signal {
-                Signal::TERM => pid,
-                _ => shell::receiver(pid, &self.command, signal),
-            };
-            // Fails only if the child has exited, which `wait` reports.
+    fn signal(&mut self, signal: Signal) {
+        let Some(pid) = self.pid() else {
+            return;
+        };
+        let mut receivers = shell::path_to_program(pid, &self.command, signal);
+        if signal == Signal::TERM {
+            // A shell that is still there must end too, or it would start its next command.
+            self.stopping = receivers.last().copied().filter(|program| *program != pid);
+        } else {
+            receivers.drain(..receivers.len() - 1);
+        }
+        for receiver in receivers {
+            // Fails only if the process has exited, which `wait` reports.
             let _ = kill_process(receiver, signal);
         }
     }
@@ -481,10 +489,15 @@ impl Supervisor {
 
     /// Stops the processes that the ended child has left, or without `kill_at` keeps them as daemons.
     async fn end_group(&mut self, kill_at: Option<Instant>) {
+        let program = self.stopping.take();
         match kill_at {
             Some(kill_at) => {
+                let stat = || Stat::of(program?.as_raw_nonzero().get());
+                while stat().is_some_and(|stat| !stat.has_ended) && Instant::now() < kill_at {
+                    tokio::time::sleep(STOP_INTERVAL).await;
+                }
                 self.stop_groups(self.group.0.into_iter().collect(), kill_at)
-                    .await
+                    .await;
             }
             None => self.daemons.extend(self.group.0),
         }
