@@ -178,7 +178,7 @@ def resources(folder: Folder, count: int) -> Results:
     folder.write("keys.json", {f"s{at}": {"port": at, "password": f"hunter-{at}-x"} for at in range(count)})
     for at in range(count):
         add_resource(folder, f"s{at}", f"port {{{{ getv(key='/s{at}/port') }}}}\n")
-        folder.write(f"confd/daemon/tests/s{at}.yaml", [{"resource": f"s{at}", "keys": {f"/s{at}/port": "1"}, "expect": "port 1\n"}])
+        folder.write(f"confd/tests/s{at}.yaml", [{"resource": f"s{at}", "keys": {f"/s{at}/port": "1"}, "expect": "port 1\n"}])
     yield from folder.both("confd diff", f"confd diff {CONFD}", (2,))
     yield from folder.both("confd lint", f"confd lint {CONFD}")
     yield from folder.both("confd test", f"confd test {CONFD}")

@@ -6,8 +6,11 @@ use serde_json::json;
 use super::*;
 use crate::defaults::Defaults;
 
-/// Name, service, image, and Compose project and service. Number N is at 172.17.0.N:80, and published at 127.0.0.1:800N.
-const CONTAINERS: [(&str, &str, &str, Option<(&str, &str)>); 8] = [
+/// The project and the service.
+type InCompose = Option<(&'static str, &'static str)>;
+
+/// Name, service and image. Number N is at 172.17.0.N:80, and published at 127.0.0.1:800N.
+const CONTAINERS: [(&str, &str, &str, InCompose); 8] = [
     ("web-1", "web", "a", None),
     ("web-2", "web", "a", None),
     ("api-1", "api", "b", None),

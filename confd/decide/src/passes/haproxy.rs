@@ -62,7 +62,7 @@ pub(super) fn read(text: &str) -> Passes {
                     .push(request_for(condition, &acls));
             }
             ["default_backend", name] => {
-                backends.entry(name).or_default().requests.push(ANY_REQUEST)
+                backends.entry(name).or_default().requests.push(ANY_REQUEST);
             }
             ["server", ref options @ ..] => {
                 let protocol = protocol_of(options);
@@ -150,7 +150,7 @@ fn narrow<'a>(request: &mut Request<'a>, test: &[&'a str]) {
         .to_ascii_lowercase();
     match fetch.trim_start_matches("req.") {
         "hdr(host)" | "hdr_dom(host)" | "hdr_end(host)" | "ssl_fc_sni" => {
-            request.0 = plain_host(value)
+            request.0 = plain_host(value);
         }
         "path" | "path_beg" | "url_beg" => request.1 = value,
         other
@@ -158,7 +158,7 @@ fn narrow<'a>(request: &mut Request<'a>, test: &[&'a str]) {
                 || other.starts_with("url")
                 || other.starts_with("base") =>
         {
-            request.1 = None
+            request.1 = None;
         }
         _ => {}
     }

@@ -84,6 +84,10 @@ impl Instances {
         self.0.values().map(|folder| folder.len()).sum()
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
     pub fn insert(&mut self, key: String, instance: Instance) {
         let name = folder_of(&key);
         let folder = match self.0.get_mut(name) {

@@ -244,7 +244,7 @@ impl<'s> Walk<'s> {
     fn assign(&mut self, name: &'s str, value: Value<'s>) {
         match self.names.iter_mut().rfind(|(known, _)| *known == name) {
             Some((_, old)) if (old.item, old.is_list) != (value.item, value.is_list) => {
-                *old = Value::unknown()
+                *old = Value::unknown();
             }
             Some((_, old)) => *old = value,
             None => self.names.push((name, value)),
@@ -429,7 +429,7 @@ impl<'s> Value<'s> {
     fn index(&mut self, group: &[Token<'s>]) {
         match group {
             [_, key, _] if key.is_string() => {
-                _ = self.enter(key.text.trim_matches(['"', '\'', '`']))
+                _ = self.enter(key.text.trim_matches(['"', '\'', '`']));
             }
             [_, _, _] if self.is_list && text(group, 1) != ":" => self.filter("first"),
             [_, _, _] if matches!(self.item, Item::Tree | Item::Branch) => _ = self.enter("*"),

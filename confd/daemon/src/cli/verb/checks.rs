@@ -127,7 +127,7 @@ impl Checked {
             )),
             // The caller decides the exit status.
             Check::Failed { message } => {
-                _ = agent::Failure::new(format!("{name}: {message}")).report()
+                _ = agent::Failure::new(format!("{name}: {message}")).report();
             }
         }
     }
