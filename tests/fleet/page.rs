@@ -58,19 +58,6 @@ fn the_web_ui_follows_a_new_leader_and_says_when_there_is_none() {
     browser.wait("header nav a.marked", "Hosts");
     browser.wait("#link", "live");
 
-    browser.press("5");
-    browser.wait("main .members", &format!("{} silent", leader.name));
-    for host in [&*viewed, &*third] {
-        browser.wait("main .members th", &host.name);
-        browser.wait("main .members", &host.address.to_string());
-    }
-    for size in [LARGE_PHONE, DESKTOP] {
-        browser.resize(size);
-        browser.screenshot(&format!("fleet-store-{}", size.0));
-    }
-    browser.press("3");
-    browser.wait("main .summary", "3 hosts");
-
     third.kill();
     browser.wait("#link", "no leader");
     browser.wait("#banner", "The data shown may be out of date.");
@@ -82,5 +69,16 @@ fn the_web_ui_follows_a_new_leader_and_says_when_there_is_none() {
         &format!("main [data-key={}]", third.name),
         &format!("silent {}", third.name),
     );
+
+    browser.press("5");
+    browser.wait("main .members", &format!("{} silent", third.name));
+    for host in [&*viewed, &*leader] {
+        browser.wait("main .members th", &host.name);
+        browser.wait("main .members", &host.address.to_string());
+    }
+    for size in [LARGE_PHONE, DESKTOP] {
+        browser.resize(size);
+        browser.screenshot(&format!("fleet-store-{}", size.0));
+    }
     assert_eq!(browser.console_errors(), Vec::<String>::new());
 }
